@@ -1,4 +1,4 @@
-"""Reads homes, shared folders and their files from the state in a snapshot, at any feature level."""
+"""Reads homes, shared folders and their files from the state in a snapshot."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
+from raftmft.core.machine.database import APPLICATION_ID, FORMAT_VERSION
 from raftmft.core.manifest import Manifest
 from raftmft.core.sqlite_errors import failure
 from raftmft.repository.errors import ObjectDamaged
@@ -17,10 +18,6 @@ FILE = 1
 LINK = 2
 FOLDER_MARK = ":"
 PAGE = 1000
-
-# The same values as in core/machine/database.py, whose import would load the whole state machine.
-APPLICATION_ID = 0x724D4654
-FORMAT_VERSION = 7
 
 _COLUMNS = "i.id, i.kind, mode, gid, atime, mtime, nlink, version, digest, target, size, depth, ids"
 _IS_PLAIN_FILE = f"i.kind = {FILE} AND nlink = 1"
@@ -82,9 +79,10 @@ class KeptFile(NamedTuple):
 
 
 class StateTrees:
-    """A state file from `load_state`, opened read-only. It must not change while it is open.
+    """A state file from `load_state` and `raise_in_place` (core/machine/old_state.py), opened read-only.
 
-    Methods raise ObjectDamaged. Any thread may call them, but only one at a time.
+    It must not change while it is open. Methods raise ObjectDamaged. Any thread may call them, but only one at a
+    time.
     """
 
     def __init__(self, path: Path) -> None:
@@ -96,7 +94,6 @@ class StateTrees:
                     f"the state in this snapshot has format {version}, but this version supports "
                     f"format {FORMAT_VERSION}: use the version that wrote it"
                 )
-            self._tables = {name for (name,) in self._rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
         except BaseException:
             self.db.close()
             raise
@@ -113,7 +110,7 @@ class StateTrees:
     def trees(self) -> list[Tree]:
         """Returns all homes and then all shared folders, each sorted by name."""
         homes = self._rows("SELECT name, uid, home FROM users ORDER BY name")
-        folders = self._rows("SELECT name, id FROM folders ORDER BY name") if "folders" in self._tables else []
+        folders = self._rows("SELECT name, id FROM folders ORDER BY name")
         return [Tree(name, False, uid, home) for name, uid, home in homes] + [
             Tree(name, True, number, number) for name, number in folders
         ]
@@ -124,8 +121,7 @@ class StateTrees:
 
     def division(self, tree: Tree) -> Division:
         """Returns the granted subdirectories of a tree."""
-        has_column = self._rows("SELECT 1 FROM pragma_table_info('grants') WHERE name = 'subdirectory'")
-        return Division(self._rows(GRANTS_QUERY, tree.name) if tree.is_folder and has_column else ())
+        return Division(self._rows(GRANTS_QUERY, tree.name) if tree.is_folder else ())
 
     def lookup(self, tree: Tree, path: Sequence[bytes] = ()) -> TreeEntry | None:
         """Returns the entry at a path in a tree, or None. Symbolic links are not followed."""
@@ -169,13 +165,11 @@ class StateTrees:
     def kept(self, tree: Tree) -> Iterator[KeptFile]:
         """Yields the previous versions and the trash of a tree."""
         after = -1 << 63
-        while "kept" in self._tables and (
-            rows := self._rows(
-                "SELECT path, version, file, mode, mtime, digest, size, depth, ids FROM kept "
-                f"WHERE tree = ? AND version > ? ORDER BY version LIMIT {PAGE}",
-                tree.id,
-                after,
-            )
+        while rows := self._rows(
+            "SELECT path, version, file, mode, mtime, digest, size, depth, ids FROM kept "
+            f"WHERE tree = ? AND version > ? ORDER BY version LIMIT {PAGE}",
+            tree.id,
+            after,
         ):
             for path, after, file, mode, mtime, digest, *content in rows:
                 yield KeptFile(path, after, file == 0, mode, mtime, digest, Manifest(*content))
@@ -188,10 +182,9 @@ class StateTrees:
         selects = [
             f"SELECT {event} AS event, facts, file, file_version, size, depth, ids FROM {table} WHERE {condition}"
             for table, event, condition in _OF_EVENTS
-            if table in self._tables
         ]
         query = _EVENT_FILES.format(rows=" UNION ALL ".join(selects))
-        for event, location, version, time, digest, *content in self._rows(query) if selects else ():
+        for event, location, version, time, digest, *content in self._rows(query):
             yield KeptFile(f"/{event}{location}", version, False, 0o600, time, digest, Manifest(*content))
 
     def _listing(self, directory: TreeEntry, columns: str, condition: str) -> Iterator[Any]:

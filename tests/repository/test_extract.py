@@ -20,7 +20,9 @@ from raftmft.core import levels, manifest
 from raftmft.core.fs import namespace
 from raftmft.core.machine import database
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED
-from raftmft.repository import keys, trees
+from raftmft.core.settings import ClusterSettings
+from raftmft.core.state import State
+from raftmft.repository import keys
 from raftmft.repository.destination import confined_target
 from raftmft.repository.packs import path_of
 from raftmft.repository.storage.directory import DirectoryStorage
@@ -141,7 +143,6 @@ def backup(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.M
 
 
 def test_the_constants_of_the_state_are_those_of_core() -> None:
-    assert (trees.APPLICATION_ID, trees.FORMAT_VERSION) == (database.APPLICATION_ID, database.FORMAT_VERSION)
     assert (DIRECTORY, FILE, LINK) == (namespace.DIRECTORY, namespace.FILE, namespace.LINK)
 
 
@@ -275,6 +276,7 @@ def test_a_link_stays_inside_the_subdirectory_that_a_group_grants_to_a_user(back
     for level in levels.CURRENT.between(levels.BASELINE, levels.SAFE_TRASH):
         for statement in level.changes:
             backup.db.execute(statement)
+    ClusterSettings(State(backup.db)).raise_level(levels.SAFE_TRASH)
     backup.db.execute("INSERT INTO folders (id, name, files, file_bytes, partial_bytes) VALUES (1, 'f', 0, 0, 0)")
     backup.db.execute("INSERT INTO grants VALUES ('group', 'partners', 'f', '/data', '/', 'all', '/{user}')")
     backup.db.execute("INSERT INTO memberships VALUES ('alice', 'partners')")

@@ -96,6 +96,7 @@ def extract(
     file that cannot be extracted is named, the others are still written, and the exit code is 1. The cluster's metadata
     is unpacked into the temporary directory (TMPDIR) meanwhile.
     """
+    from raftmft.core.machine.old_state import raise_in_place
     from raftmft.repository.snapshots import cluster_key_of, load_state, select_snapshot
 
     if as_of is not None and snapshot_id is not None:
@@ -120,6 +121,7 @@ def extract(
         with opened(place, passphrase_file, scratch) as repository, progress("reading the metadata"):
             snapshot = select_snapshot(repository, as_of_ms=as_of_ms, snapshot_id=snapshot_id, incomplete=incomplete)
             load_state(repository, snapshot, scratch / STATE)
+            raise_in_place(scratch / STATE)
             cluster_key = cluster_key_of(repository, snapshot)
         report = _extract(place, repository.keys, cluster_key, scratch, names, Path(to), versions, trash, on_failure)
     moment = f"{datetime.fromtimestamp(snapshot.info.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"

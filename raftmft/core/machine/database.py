@@ -91,10 +91,20 @@ def copy_if_sparse(path: str, target: str) -> bool:
     return True
 
 
+def open_unchanged(path: str) -> sqlite3.Connection:
+    """Opens a file that is not in use for reading, without checking it or creating side files."""
+    immutable = "" if os.path.exists(path + "-wal") else "&immutable=1"  # a leftover WAL must be read too
+    return sqlite3.connect(f"file:{_uri_path(path)}?mode=ro{immutable}", uri=True)
+
+
+def has_known_format(db: sqlite3.Connection) -> bool:
+    """Returns whether the database is a state in the format that this program reads."""
+    return _identify(db)[:2] == (APPLICATION_ID, FORMAT_VERSION)
+
+
 def check_format(path: str, known: Features | None = None) -> None:
     """Raises the errors of `open_state`, without changing the file or creating side files."""
-    immutable = "" if os.path.exists(path + "-wal") else "&immutable=1"  # a leftover WAL must be read too
-    db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro{immutable}", uri=True)
+    db = open_unchanged(path)
     try:
         application, version, tables = _identify(db)
         if tables or application or version:
@@ -162,7 +172,7 @@ def digest(db: sqlite3.Connection, known: Features | None = None) -> str:
     node should compute it in a thread, inside a read transaction on a connection from `open_reader`.
     """
     sha = hashlib.sha256()
-    tables = (known or levels.CURRENT).tables(_level(db))
+    tables = (known or levels.CURRENT).tables(level_of(db))
     for table, order in tables.items():
         sha.update(b"%s\n" % table.encode())
         for row in db.execute(f"SELECT * FROM {table} ORDER BY {order}"):
@@ -206,13 +216,14 @@ def _check(path: str, application: int, version: int) -> None:
         )
 
 
-def _level(db: sqlite3.Connection) -> int:
+def level_of(db: sqlite3.Connection) -> int:
+    """Returns the feature level of a state."""
     row = db.execute("SELECT value FROM settings WHERE key = ?", (LEVEL,)).fetchone()
     return BASELINE if row is None else int(row[0])
 
 
 def _check_level(path: str, db: sqlite3.Connection, known: Features) -> None:
-    level = _level(db)
+    level = level_of(db)
     if level > known.newest:
         raise ProgramTooOld(f"{path}: {levels.too_old(level, known.newest)}")
 

@@ -263,6 +263,7 @@ class Domains:
         self.authorities = members.authorities
         self.writers = members.writers
         self.admission = members.admission
+        self.upgrade = members.upgrade
         self.rules = rules.registry
         self.events = rules.events
         self.block_events = rules.block_events

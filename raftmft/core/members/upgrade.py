@@ -61,6 +61,13 @@ class FeatureUpgrade:
             raise Refuse(Code.CONFLICT, f"feature level {wanted} is not known to {', '.join(behind)}")
         if wanted > self._known.newest:
             raise ProgramTooOld(levels.too_old(wanted, self._known.newest))
+        self.migrate(wanted)
+        self._audit.admin(f"{FEATURE_LEVEL}{wanted}")
+        return {"level": wanted}
+
+    def migrate(self, wanted: int) -> None:
+        """Changes the layout and the rows to those of a higher level, in the caller's transaction."""
+        present = self._settings.level
         self._state.cache.deactivate()
         for level in self._known.between(present, wanted):
             for statement in level.changes:
@@ -77,5 +84,3 @@ class FeatureUpgrade:
                 lookup.fill()
         self._namespace.directories.scan()  # in a large cluster, the periodic cleanup continues these scans
         self._namespace.symlinks.scan()
-        self._audit.admin(f"{FEATURE_LEVEL}{wanted}")
-        return {"level": wanted}

@@ -1,4 +1,4 @@
-"""Reads the state of a backup, which may be at any feature level, and defines what a comparison finds."""
+"""Reads the state of a backup, and defines what a comparison finds."""
 
 from __future__ import annotations
 
@@ -40,7 +40,10 @@ class Revocation:
 
 
 class SavedState:
-    """A state that no node is using. The caller closes `db`."""
+    """A state that no node is using. An old one must have been raised (core/machine/old_state.py).
+
+    The caller closes `db`.
+    """
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db

@@ -38,6 +38,7 @@ from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.commands import ClusterPause, MemberSpec, Refound, RestoreOrigin
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, SERVED
+from raftmft.core.machine.old_state import raise_in_place
 from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.option_store import Options
 from raftmft.core.options import ENCRYPTION_KEY, ON
@@ -187,12 +188,14 @@ def keys_beside(path: Path) -> tuple[RingKey, ...]:
 def examine(source: BinaryIO, scratch: Path) -> Backup:
     """Verifies an open backup: the hash of each block, the structure of the database and the audit log's hash chain.
 
-    The state is left in the new file `scratch`, which the caller removes. Raises CorruptFile or OSError.
+    The state is left in the new file `scratch`, which the caller removes. It is only for reading, because an old one is
+    raised. Raises RaftmftError or OSError.
     """
     path = source.name
     snapshot = _header(source)
     blocks = _Blocks(source, snapshot)
     unpack_to(source, path, blocks.state, str(scratch))
+    raise_in_place(scratch)
     return verify_state(
         path, scratch, Origin(snapshot.root.hex(), snapshot.index, snapshot.term), blocks.packs, blocks.pack
     )

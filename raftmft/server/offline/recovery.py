@@ -1,7 +1,8 @@
 """Implements `raftmft recover`: examines a stopped member, and makes it the only member of its cluster.
 
 The data directory is locked meanwhile. To examine the state, the whole log is applied to a copy. The member's own state
-is only repaired, as at a start, and catches up when the node starts.
+is only repaired, as at a start, and catches up when the node starts. Unlike a backup, the copy keeps its feature level,
+because the command that recovers the cluster is applied at that level.
 """
 
 from __future__ import annotations

@@ -19,6 +19,7 @@ from raftmft.core import levels
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.commands import ClusterPause, Refound, RestoreBegin, RestoreOrigin
 from raftmft.core.fs.content_registry import total_bytes
+from raftmft.core.machine.old_state import raised
 from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.sqlite_errors import failure
 from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
@@ -46,7 +47,7 @@ from raftmft.text.display import counted
 
 @immutable
 class Prepared:
-    """A snapshot whose verified state is in the file `state`. It lacks `missing` chunks."""
+    """A snapshot whose verified state is in the file `state`, as it was saved. It lacks `missing` chunks."""
 
     snapshot: Snapshot
     missing: int
@@ -94,18 +95,13 @@ def prepare(
     except (BlobUnavailable, ObjectUnreadable) as error:
         refuse(f"the state of snapshot {snapshot.id} cannot be read: {str(error).partition(';')[0]}")
     progress("verifying the state and the audit log")
-    backup, content_bytes, absent_packs = _verified(repository, snapshot, name, state, made, settings)
-    unexpected = len(absent_packs and absent_packs - lost_ids(repository, snapshot))
-    if unexpected and not choice.incomplete:
-        refuse(f"{name} lacks {counted(backup.audit_missing, 'old audit record')}", may_accept=True)
-    return Prepared(
-        snapshot,
-        max(missing, unexpected),
-        state,
-        backup,
-        content_bytes,
-        report.of_snapshot(repository, snapshot, state, settings, progress, choice.compare_with),
-    )
+    with raised(state) as current:
+        backup, content_bytes, absent_packs = _verified(repository, snapshot, name, current, made, settings)
+        unexpected = len(absent_packs and absent_packs - lost_ids(repository, snapshot))
+        if unexpected and not choice.incomplete:
+            refuse(f"{name} lacks {counted(backup.audit_missing, 'old audit record')}", may_accept=True)
+        differences = report.of_snapshot(repository, snapshot, current, settings, progress, choice.compare_with)
+    return Prepared(snapshot, max(missing, unexpected), state, backup, content_bytes, differences)
 
 
 def restore(

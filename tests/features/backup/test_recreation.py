@@ -18,14 +18,14 @@ from raftmft.child import link
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import SMALL_FILES
+from raftmft.core.levels import CURRENT, FULL_BACKUPS
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.features.accounts.document import MISSING_SEED
 from raftmft.features.backup.sources.api import RecreationApi
 from raftmft.features.backup.sources.recreation import Recreation
 from raftmft.features.backup.sources.source import BackupSources
 from raftmft.node.api.operations import V1, Caller
-from tests.support.core.machine_world import key_line
+from tests.support.core.machine_world import MEMBERS, key_line
 from tests.support.database_images import copy_state
 from tests.support.node.api_world import Client
 from tests.support.node.document_world import Cluster
@@ -301,5 +301,16 @@ async def test_only_an_admin_can_recreate_a_user(w: Backed, role: str) -> None:
         assert (await w.restores.refused("POST", f"{V1}/recreate/{step}", subject("user acme")))[0] == 403
 
 
-async def test_recreating_a_user_needs_feature_level_9(tmp_path: Path) -> None:
-    assert "feature level 9" in (await Backed(tmp_path, level=SMALL_FILES).refused("user acme"))[1]
+async def test_a_user_is_recreated_from_a_snapshot_of_an_old_release(tmp_path: Path) -> None:
+    w = Backed(tmp_path, level=FULL_BACKUPS)
+    w.change("add folder inbox")
+    w.change("add user acme", password_hash="$hash", keys=[key_line(1)], grants=[GRANT], quota_bytes=5)
+    w.back_up()
+    for member in MEMBERS:
+        w.ok(c.MemberBoot(member.id, b"upgraded", "1", CURRENT.newest))
+    w.ok(c.FeatureRaise(CURRENT.newest))
+    saved = w.show("user acme")
+    w.change("remove user acme")
+    w.back_up()
+    await w.restore("user acme")
+    assert w.show("user acme") == saved

@@ -9,7 +9,6 @@ import pytest
 
 from raftmft.cli.backup.restore_review import describe, difference_lines
 from raftmft.core.audit.commands import AuditKeySet, SyslogSet
-from raftmft.core.levels import CURRENT
 from raftmft.server.offline.comparison import lost_secrets, report
 from tests.support.node.document_world import Cluster
 
@@ -62,12 +61,11 @@ async def test_the_report_names_the_owners_of_lost_secrets(tmp_path: Path) -> No
         ] == []
 
 
-@pytest.mark.parametrize("level", [2, CURRENT.newest])
-def test_a_state_without_secrets_loses_none(tmp_path: Path, level: int) -> None:
-    assert restored(Cluster(tmp_path, level)).secrets == []
+def test_a_state_without_secrets_loses_none(tmp_path: Path) -> None:
+    assert restored(Cluster(tmp_path)).secrets == []
 
 
 def test_every_table_with_a_sealed_column_is_reported(tmp_path: Path) -> None:
     tables = Cluster(tmp_path).machine.catalog.rows("SELECT tbl_name FROM sqlite_master WHERE instr(sql, 'sealed')")
-    reported = {re.findall(r"FROM (\w+)", query)[0] for _, query, _, _ in lost_secrets.IN_TABLES}
+    reported = {re.findall(r"FROM (\w+)", query)[0] for query, _, _ in lost_secrets.IN_TABLES}
     assert {name for (name,) in tables} - reported == {"totp", "gateways"}, "only these have sentences elsewhere"

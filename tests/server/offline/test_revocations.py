@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from contextlib import closing
 from dataclasses import replace
 from itertools import product
 
@@ -13,7 +12,6 @@ from raftmft.core import commands as c
 from raftmft.core.as2.profiles import Identity, Partner, ProfileCertificate
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.public_keys import parse_key
-from raftmft.core.levels import LEVELS
 from raftmft.node.config.saved_state import Revocation, SavedState
 from raftmft.server.offline.comparison import authorities, reach
 from raftmft.server.offline.comparison.accounts import AccountComparison
@@ -298,18 +296,6 @@ def test_the_token_of_a_keeper_is_left_to_the_administrator(old: Site) -> None:
     new = old.copied(":memory:")
     new.ok(c.AdminTokenRemove("one"))
     assert old.revoke(new) == ["admin token one"]
-
-
-@pytest.mark.parametrize("level", [1, 3, 4, 9, 12, LEVELS[-2].number])
-def test_an_upgrade_between_the_states_is_no_revocation(level: int) -> None:
-    old = Site(":memory:")
-    if level > 1:
-        old.rise(level)
-    old.user(password_hash="hash", keys=(key_line(),))
-    with closing(old.machine._db):
-        new = old.copied(":memory:")
-        new.rise()
-        assert old.revocations(new) == [] == new.revocations(old)
 
 
 def test_gateways_that_were_revoked_or_replaced_are_removed_and_newer_ones_are_reported(old: Site) -> None:

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from raftmft.cli.backup import restore_review
 from raftmft.core import commands as c
 from raftmft.core.audit.log import AuditLog
+from raftmft.core.options import ON, TOTP_KEY
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.repository import reports
@@ -231,3 +232,37 @@ def test_the_restore_prompts_for_revocations_only_on_a_terminal(
     shown = CliRunner().invoke(restore, input=answer, catch_exceptions=False).output
     assert shown.count(str(revocation)) == 1 and ("Apply 1 revocation?" in shown) == bool(answer)
     assert ("Warning" in shown) != applied
+
+
+@pytest.mark.parametrize("level", [1, 3, 4, 9, 12, 14])
+def test_an_upgrade_between_two_snapshots_is_no_difference(tmp_path: Path, level: int) -> None:
+    target = Target(tmp_path)
+    target.world.rise(level)
+    target.world.user("ann", password_hash="hash", keys=(key_line(),))
+    target.back_up()
+    alone = target.prepare().differences
+    target.world.rise()
+    target.back_up()
+    for restored, compared in (target.ids, reversed(target.ids)):
+        differences = target.prepare(snapshot_id=restored, compare_with=compared).differences
+        assert differences.compared == compared
+        assert differences.revocations == []
+        assert differences.clients == alone.clients
+
+
+def test_changes_since_an_upgrade_are_differences(target: Target) -> None:
+    target.world.rise()
+    target.world.ok(c.ConfigSet(TOTP_KEY, ON))
+    target.world.ok(c.ConfigSet("login.limit_s", "77"))
+    target.back_up()
+    prepared = target.prepare(snapshot_id=target.ids[1])
+    assert revoked(prepared) == [TOTP_KEY, "bob"]
+    assert any("login.limit_s" in line for line in prepared.differences.clients)
+
+
+def test_an_old_state_is_restored_as_it_was_saved_and_no_copy_is_left(target: Target) -> None:
+    saved = (target.folder / "state").read_bytes()
+    target.back_up()
+    state = target.prepare(snapshot_id=target.ids[2]).state
+    assert state.read_bytes() == saved
+    assert list(state.parent.iterdir()) == [state]

@@ -16,6 +16,7 @@ from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.identity.restored_trees import EMPTY, Lineage, lineage_of
 from raftmft.core.levels import CURRENT
+from raftmft.core.machine.old_state import raise_in_place
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
@@ -210,6 +211,7 @@ def _load(
         earlier = [other for other in ids if other < snapshot.id]
         remedy = f"; to use the previous one, give --snapshot {earlier[-1]}" if earlier else ""
         raise RaftmftError(f"snapshot {snapshot.id} cannot be read: {error}{remedy}") from None
+    raise_in_place(file)
     with ExitStack() as cleanup:
         trees = StateTrees(file)
         cleanup.callback(trees.close)

@@ -1,4 +1,8 @@
-"""Collects the differences between a restored state and the lost cluster, as far as the backup shows them."""
+"""Collects the differences between a restored state and the lost cluster, as far as the backup shows them.
+
+Old states are compared after they have been raised (core/machine/old_state.py), as the restored cluster will be. An
+upgrade between two snapshots is therefore no difference.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +16,7 @@ from pathlib import Path
 
 from raftmft.core import levels
 from raftmft.core.commands import AdminDid, Command
+from raftmft.core.machine.old_state import raise_in_place
 from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.state import Refuse
 from raftmft.core.web_accounts.password_tokens import INVITATION
@@ -78,7 +83,7 @@ class Differences:
 
 
 def of_file(state: Path, settings: Settings, *, has_new_host_key: bool) -> Differences:
-    """Describes the restore of a backup file whose state is unpacked at `state`."""
+    """Describes the restore of a backup file whose raised state is at `state`."""
     with _opened(state) as restored:
         clients = reach.differences(restored, restored, {}, settings, has_new_host_key=has_new_host_key)
         return Differences(
@@ -96,7 +101,7 @@ def of_snapshot(
     progress: Callable[[str], None],
     compare_with: str | None = None,
 ) -> Differences:
-    """Describes the restore of a snapshot whose state is at `state`.
+    """Describes the restore of a snapshot whose raised state is at `state`.
 
     It is compared with the snapshot `compare_with`, or else with the newest readable one that continues it. Raises
     RaftmftError or OSError.
@@ -154,6 +159,7 @@ def _compared(
     try:
         shutil.copyfile(state, copy)  # Only the blocks that differ are then downloaded.
         load_state(repository, newer, copy)
+        raise_in_place(copy)
         with _opened(copy) as lost:
             accounts = AccountComparison(restored, lost, now_ms)
             revocations = [*accounts.revocations(), *authorities.revocations(restored, lost, now_ms)]
