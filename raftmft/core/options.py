@@ -218,7 +218,7 @@ OPTIONS: dict[str, Option] = {
             ENCRYPTION_KEY,
             OFF,
             "whether newly uploaded content is encrypted on disk; the default is on, but off in clusters that had "
-            "files before feature level 2",
+            "files before version 0.2.0",
             level=ENCRYPTION,
         ),
         _OpensOption(
@@ -324,7 +324,7 @@ OPTIONS: dict[str, Option] = {
             "20",
             (0, 1000),
             "number of failed login attempts after which an address is banned; 0 disables both bans and delays, and "
-            "is the default in clusters that had users before feature level 4",
+            "is the default in clusters that had users before version 0.2.0",
             level=SHARING,
         ),
         number_option(
@@ -364,7 +364,7 @@ OPTIONS: dict[str, Option] = {
             (1, 128),
             "minimum number of characters in a password that users choose themselves, for their account or for a link "
             "in the web client; password.min_length applies as well; the default is 1 in clusters that were created "
-            "before feature level 14",
+            "before version 0.5.0",
             level=RELEASE_0_5,
         ),
         number_option(
@@ -432,7 +432,7 @@ OPTIONS: dict[str, Option] = {
             "1000000",
             "a whole number, 0 (no limit) or more",
             "maximum number of directories and links in a home or folder that has no limit of its own; 0 means no "
-            "limit, and is the default in clusters that had users before feature level 7",
+            "limit, and is the default in clusters that had users before version 0.3.0",
             whole_number(0, MAX_DIRECTORIES),
             level=SAFE_TRASH,
         ),
@@ -441,7 +441,7 @@ OPTIONS: dict[str, Option] = {
             ON,
             "whether a file of under 1 MiB is uploaded as a single Raft log entry, which is about twice as fast; "
             "an exclusive create then does not notice another session's plain open that is under a second old; off is "
-            "the default in clusters that had users before feature level 8",
+            "the default in clusters that had users before version 0.3.0",
             level=SMALL_FILES,
         ),
         Option(
@@ -640,8 +640,8 @@ OPTIONS: dict[str, Option] = {
             FTP_ROUTING_KEY,
             ON,
             "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
-            "node that a client dials serves it; the default is off in clusters that were created before feature level "
-            "13",
+            "node that a client dials serves it; the default is off in clusters that were created before version "
+            "0.4.0",
             level=RELEASE_0_4,
         ),
         number_option(
@@ -683,7 +683,7 @@ OPTIONS: dict[str, Option] = {
             "5",
             f"an odd number, 3 to {MAX_VOTERS}, or 0",
             "number of members that vote; the others store content and serve clients, and replace voters that fail; 0 "
-            "lets all members vote, and is the default in clusters that were created before feature level 13",
+            "lets all members vote, and is the default in clusters that were created before version 0.4.0",
             parse_voters,
             level=RELEASE_0_4,
         ),
