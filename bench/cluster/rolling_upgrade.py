@@ -22,30 +22,20 @@ from raftmft.cli.load.target import LoadTarget, found_or_started
 from raftmft.drill.traffic import Traffic
 from raftmft.drill.verdict import judge
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
-from tests.support.cluster.released import RELEASED, start_released
+from tests.support.cluster.released import LATEST, start_released
 
 BETWEEN_S = 2.0
 
 
-def roll(cluster: Cluster, traffic: Traffic, drain: bool, due: Callable[[int], int] = lambda turn: 0) -> None:
+def roll(cluster: Cluster, traffic: Traffic, due: Callable[[int], int] = lambda turn: 0) -> None:
     """Restarts the members in turn. Each is stopped when `due(turn)` uploads have been acknowledged."""
-    everywhere = traffic.commands
     for turn, name in enumerate(cluster.names):
         time.sleep(BETWEEN_S)
         wait_for("uploads", lambda turn=turn: len(traffic.record.acknowledged) >= due(turn), 600)
-        if drain:
-            traffic.commands = [*everywhere[:turn], *everywhere[turn + 1 :]]
-            cluster.run("member", "drain", name)
-            time.sleep(BETWEEN_S)
-            earlier = list(traffic.sessions)
-            wait_for("its clients to leave", lambda earlier=earlier: all(one.done() for one in earlier))
         os.kill(pid := cluster.pid(name), signal.SIGTERM)
         wait_for("its end", lambda pid=pid: not process_is_alive(pid))
         cluster.restart(name)
         cluster.wait_ready(name)
-        if drain:
-            cluster.run("member", "undrain", name)
-            traffic.commands = everywhere
 
 
 async def measure(target: LoadTarget, what: str, act: Callable[[Traffic], None]) -> None:
@@ -58,22 +48,19 @@ async def measure(target: LoadTarget, what: str, act: Callable[[Traffic], None])
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--released", default=RELEASED, metavar="COMMIT", help="the commit to upgrade from")
+    parser.add_argument("--released", default=LATEST, metavar="COMMIT", help="the commit to upgrade from")
     parser.add_argument("--uploads", type=int, default=2000, help="minimum number of uploads in each phase")
-    parser.add_argument("--drain", action="store_true", help="drain each member before upgrading it, as 0.1.0 requires")
 
 
 def run(options: argparse.Namespace) -> None:
-
     def upgrade(traffic: Traffic) -> None:
-        assert cluster.status()["feature_level"] == 1 or options.released != RELEASED
-        roll(cluster, traffic, options.drain, lambda turn: options.uploads * turn // 3)
+        roll(cluster, traffic, lambda turn: options.uploads * turn // 3)
         cluster.wait_upgraded()
         wait_for("uploads", lambda: len(traffic.record.acknowledged) >= options.uploads, 600)
 
     def restarts(traffic: Traffic) -> None:
         while len(traffic.record.acknowledged) < options.uploads:
-            roll(cluster, traffic, drain=False)
+            roll(cluster, traffic)
 
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder, "c"))

@@ -43,8 +43,8 @@ class Case:
 
     `lives_s` are mean session lengths, all equally likely. Every 30 s, `burst` extra sessions per member arrive within
     one second. Clients connect to the "first" member, to a "random" one, or to each "in turn". `cpu` is the CPU use of
-    a member with the average number of sessions. The `last` member may be "saturated" by another program, the "leader",
-    or "older" than version 0.4.0. `loss` is the part of the gossip that is lost.
+    a member with the average number of sessions. The `last` member may be "saturated" by another program, or the
+    "leader". `loss` is the part of the gossip that is lost.
     """
 
     weights: tuple[int, ...]
@@ -79,7 +79,6 @@ CASES = {
     "short, 30% gossip lost, 5": Case((100,) * 5, (2,), cpu=0.7, loss=0.3),
     "one saturated, 3": Case((100,) * 3, cpu=0.4, last="saturated"),
     "busy leader, 9": Case((100,) * 9, entry="in turn", cpu=0.9, last="leader"),
-    "one older, 3": Case((100,) * 3, cpu=0.9, last="older"),
 }
 
 
@@ -125,7 +124,7 @@ class _Cluster:
             host_percent=round(100 * self._cpu[name]),
             host_id=int(name, 16),
         )
-        return replace(LOAD, sessions=self.sessions[name], activity=None if self._is(name, "older") else activity)
+        return replace(LOAD, sessions=self.sessions[name], activity=activity)
 
     def measure_cpu(self, step: int) -> None:
         for member in self.members:
@@ -151,8 +150,6 @@ class _Cluster:
             loads[me] = self._load_of(me)
             if way == "power of two":
                 return min(chance.sample(lots, 2), key=lambda m: loads.get(m, LOAD).sessions / weights[m])
-            if self._is(me, "older"):
-                loads = {m: replace(load, activity=None) for m, load in loads.items()}
             leader = self.last if self.case.last == "leader" else None
             chosen = self._routers[me].route(self.members, loads, leader, self.network.now)
             assert chosen is not None

@@ -134,9 +134,9 @@ def figures(per_s: float, busy: Usage, idle: Usage, leader: str, quota: float) -
 
 
 def _has_final_voters(cluster: Cluster) -> bool:
-    """All founders vote at first. Version 0.3.0 has no limit."""
-    voting = cluster.status().get("voting")
-    return not voting or not voting["limit"] or len(voting["voters"]) <= voting["limit"]
+    """All founders vote at first."""
+    voting = cluster.status()["voting"]
+    return not voting["limit"] or len(voting["voters"]) <= voting["limit"]
 
 
 def _throttled(cluster: Cluster, cores: float) -> ExitStack:

@@ -24,7 +24,6 @@ LOGIN_ATTEMPTS = 4
 LOGIN_PAUSE_S = 0.4
 
 _RELAYED = re.compile(rb"^raftmft_relayed_connections (\d+)", re.MULTILINE)
-_ESTABLISHED = "01"
 
 
 class Sftp:
@@ -68,18 +67,9 @@ def _metrics(node: dict[str, str]) -> bytes:
 
 def relayed(server: Server) -> int:
     """Returns the number of client connections that a raftmft node relays, instead of serving them."""
-    if server.cluster is not None:
-        gauges = [found for node in server.cluster.about["nodes"] for found in _RELAYED.findall(_metrics(node))]
-        if gauges:
-            return sum(map(int, gauges))
-    # Before version 0.4.0, there is no such metric, but the node process keeps the sockets that it relays.
-    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    sockets = {f"socket:[{row[9]}]" for row in rows if row[3] == _ESTABLISHED and int(row[1][-4:], 16) in server.ports}
-    count = 0
-    for descriptor in (path for pid in server.pids for path in Path(f"/proc/{pid}/fd").iterdir()):
-        with suppress(OSError):
-            count += os.readlink(descriptor) in sockets
-    return count
+    if server.cluster is None:
+        return 0
+    return sum(int(found) for node in server.cluster.about["nodes"] for found in _RELAYED.findall(_metrics(node)))
 
 
 @contextmanager

@@ -189,7 +189,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only", nargs="*", choices=[*PARTS, "repair"], default=[*PARTS, "repair"], help="the parts")
     parser.add_argument("--entries", type=int, default=100_000, help="the number of log entries in the row `entries`")
     parser.add_argument("--repair-files", type=int, default=100_000, help="the number of files in the part `repair`")
-    parser.add_argument("--release", default="", metavar="COMMIT", help="measure this commit, from version 0.3.0 on")
+    parser.add_argument("--release", default="", metavar="COMMIT", help="measure this commit")
 
 
 def run(options: argparse.Namespace) -> None:

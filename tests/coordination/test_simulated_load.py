@@ -21,7 +21,6 @@ def test_peak_load_is_within_five_percent_of_the_optimum_when_clients_use_one_ad
         ("random, steady, 5 unequal", 1.1, 0.35, (0.35, 0.45)),
         ("one saturated, 3", 1.6, 0.45, (0, 0.1)),
         ("busy leader, 9", 1.25, 0.15, (0, 0.04)),
-        ("one older, 3", 1.15, 0.4, (0.25, 0.4)),
     ],
 )
 def test_routing_balances_the_load_with_a_bounded_share_of_relayed_sessions(case, busiest, relayed, to_last):
