@@ -50,16 +50,15 @@ def completion(shell: str) -> None:
 def answer(cli: click.Group) -> None:
     """Prints the completions that a script asks for, and ends the process. It never prints an error or reads input."""
     shell, _, request = os.environ[VARIABLE].partition("_")
-    line = os.environ.get("_RAFTMFT_LINE")
-    if request != "complete" or (shell == "bash" and line is None):
-        return  # click answers the bash script of earlier versions, which must not get names.
+    if request != "complete":
+        return
     nothing = os.open(os.devnull, os.O_RDWR)
     os.dup2(nothing, 0)
     os.dup2(nothing, 2)
     with suppress(Exception):
         protocol = _protocol(shell, cli)
-        if line is not None:
-            items = _for_bash(protocol, line, os.environ["_RAFTMFT_WORD"])
+        if shell == "bash":
+            items = _for_bash(protocol, os.environ["_RAFTMFT_LINE"], os.environ["_RAFTMFT_WORD"])
         else:
             items = _completions(protocol, *protocol.get_completion_args())
         click.echo("\n".join(map(protocol.format_completion, items)))

@@ -6,13 +6,12 @@ import click
 import pytest
 
 from raftmft.cli.load.drill import _allowed, _parse
-from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
 from raftmft.errors import ConfigError
 
 
-def zones_of(arguments, level=RELEASE_0_6):
+def zones_of(arguments):
     answer = {
-        "members": [{"name": "n1", "state": "alive", "feature_level": level}],
+        "members": [{"name": "n1", "state": "alive"}],
         "zones": [{"name": "east"}, {"name": "pause"}],
         "kinds": [],
     }
@@ -36,7 +35,5 @@ def test_zones_fail_only_on_request(arguments, zones):
 def test_refusals_name_the_next_step():
     with pytest.raises(ConfigError, match="no zone 'all'; give one of east, pause, and name other kinds before"):
         zones_of("lose-zone all")
-    with pytest.raises(ConfigError, match="upgrade n1"):
-        zones_of("lose-zone", RELEASE_0_5)
     with pytest.raises(click.UsageError, match="'east' is not a kind"):
         zones_of("kill-node east")

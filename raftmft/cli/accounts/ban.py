@@ -37,7 +37,7 @@ def attempts(client: Client, output: str, repeated: bool) -> None:
     if repeated:
         print_list(
             output,
-            found.get("repeated", []),
+            found["repeated"],
             ("network", "user", "repetitions", "last"),
             lambda one: (one["network"], one["user"], one["count"], one["last_attempt"]),
         )
@@ -48,7 +48,7 @@ def attempts(client: Client, output: str, repeated: bool) -> None:
         ("network", "user", "attempts", "until"),
         lambda one: (one["network"] or "(banned)", one["user"], one["count"], one["until"]),
     )
-    if found.get("repeated") and output != "json":
+    if found["repeated"] and output != "json":
         click.echo("Some clients repeat a wrong password or key; see raftmft ban attempts --repeated", err=True)
 
 

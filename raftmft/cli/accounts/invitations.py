@@ -6,12 +6,11 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, NodeCommand, NoSuchRoute
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.inputs import Duration, read_text
 from raftmft.cli.common.output import exit_if_json, print_json, print_table, print_warnings, say, second
 from raftmft.cli.common.terms import route
 from raftmft.core.identity.access.fields import USER
-from raftmft.errors import RaftmftError
 
 MAX_DAYS = 30
 MAX_LIST_BYTES = 1 << 20
@@ -87,10 +86,7 @@ def invite(
 
 
 def _invite_many(client: Client, output: str, body: dict[str, Any]) -> None:
-    try:
-        report = client.call("POST", "/api/v1/invitations", body, timeout_s=BULK_TIMEOUT_S)
-    except NoSuchRoute:
-        raise RaftmftError("this node's version invites only one user at a time; upgrade the cluster") from None
+    report = client.call("POST", "/api/v1/invitations", body, timeout_s=BULK_TIMEOUT_S)
     if output == "json":
         print_json(report)
     else:
@@ -137,8 +133,8 @@ def uninvite(client: Client, output: str, name: str) -> None:
 
 def print_invitation(user: dict[str, Any]) -> None:
     """Prints a line about the pending invitation of a user from the admin API, if there is one."""
-    if pending := user.get("invitation"):
+    if pending := user["invitation"]:
         how = _MAIL_STATES.get(pending["mail"], "given as a link").format(pending["sent_to"])
         click.echo(f"invitation pending until {second(pending['expires'])}, {how}")
-    elif user.get("invited"):
+    elif user["invited"]:
         click.echo('invitation expired; where "Forgot password" is on, it works until you run raftmft user uninvite')

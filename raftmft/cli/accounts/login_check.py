@@ -6,10 +6,8 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, NodeCommand, NoSuchRoute, NotFound
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.output import print_list, print_table, second
-from raftmft.cli.common.terms import route
-from raftmft.core.identity.access.fields import USER
 from raftmft.text.display import one_line
 
 _HEADLINES = {
@@ -39,25 +37,10 @@ def refusals(client: Client, output: str, name: str | None, limit: int) -> None:
     The cluster keeps 20 different refusals of each user, including attempts with a former name or the email address.
     Beyond that, it drops the oldest with the most frequent cause. The count of repeats can lag by a minute.
     """
-    try:
-        value = client.get("/api/v1/refused-logins", user=name, limit=limit)
-    except NoSuchRoute:
-        raise NotFound(
-            "this node's version cannot list refusals; upgrade it, or run raftmft audit query --kind login_refused"
-        ) from None
+    value = client.get("/api/v1/refused-logins", user=name, limit=limit)
     print_list(output, value["refusals"], ("user", *_COLUMNS), lambda one: (one["user"], *_refusal_row(one)))
     if value["more"]:
         click.echo("there are older entries; raise --limit, or name a user", err=True)
-
-
-def get_login_check(client: Client, name: str, address: str | None) -> dict[str, Any] | None:
-    """Returns the check of an existing user, or None if the node's version has none."""
-    try:
-        return dict(client.get(f"{route(USER, name)}/login-check", address=address))
-    except NotFound:
-        if address:
-            raise NotFound("this node's version cannot check logins; upgrade it, or omit --address") from None
-        return None
 
 
 def print_login_check(check: dict[str, Any]) -> None:
@@ -88,8 +71,6 @@ def print_login_check(check: dict[str, Any]) -> None:
     if check["refusals"]:
         click.echo()
         print_table(_COLUMNS, [_refusal_row(one) for one in check["refusals"]])
-    elif not check["refusals_recorded"]:
-        click.echo("Until all members are upgraded, refused logins are only in the audit log.")
     fixes = [reason["fix"] for reason in check["reasons"]]
     for ban in check["bans"]:
         if ban["fix"] not in fixes:

@@ -22,7 +22,7 @@ def list_sessions(client: Client, output: str, user: str | None) -> None:
     """List the open sessions of all members, oldest first."""
     found = client.get("/api/v1/sessions", user=user)["sessions"]
     columns = ("id", "user", "address", "member", "since", "method", "protocol", "client")
-    print_list(output, found, columns, lambda session: [session.get(column, "") for column in columns])
+    print_list(output, found, columns)
 
 
 @sessions.command(epilog="Example: raftmft sessions kill 4711")

@@ -64,10 +64,10 @@ def disable(client: Client, output: str, name: str) -> None:
 
 
 def totp_text(user: dict[str, Any]) -> str:
-    """Describes the second factor of a user of the admin API. An older node reports only whether there is one."""
-    if user.get("must_enroll"):
+    """Describes the second factor of a user of the admin API."""
+    if user["must_enroll"]:
         return "one-time codes required, but not enrolled yet"
-    left = f", {counted(user['recovery_codes'], 'recovery code')} left" if user.get("recovery_codes") else ""
+    left = f", {counted(user['recovery_codes'], 'recovery code')} left" if user["recovery_codes"] else ""
     return f"one-time codes on{left}" if user["has_totp"] else "one-time codes off"
 
 

@@ -61,9 +61,8 @@ def set_provider(client: Client, output: str, secret_file: str | None, **provide
     https.public_url is empty, the redirect URI is /api/oidc/callback at the address that the browser used.
     """
     secret = read_text(secret_file, "the secret file").strip() if secret_file else ""
-    for field in ("group_map", "groups_claim"):
-        if not provider[field]:  # a node of an earlier version does not know the field
-            del provider[field]
+    if not provider["groups_claim"]:  # the node has the default
+        del provider["groups_claim"]
     answer = client.call("PUT", _PATH, {**provider, "client_secret": secret})
     _print_provider(output, answer)
     print_warnings(answer.get("warnings", ()))

@@ -34,7 +34,7 @@ def overview(client: Client, output: str, name: str) -> None:
     for problem in value["problems"]:
         click.echo(f"problem: {one_line(problem['text'])}\n  see: {one_line(problem['command'])}")
     click.echo(f"folders: {', '.join(value['folders']) or 'none'}")
-    if partners := value.get("as2_partners"):
+    if partners := value["as2_partners"]:
         click.echo(f"AS2 partners: {', '.join(partners)}")
     for key, (heading, command) in _KINDS.items():
         if (found := value[key]) is None:

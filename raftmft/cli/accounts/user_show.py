@@ -8,7 +8,7 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.accounts.invitations import print_invitation
-from raftmft.cli.accounts.login_check import get_login_check, print_login_check
+from raftmft.cli.accounts.login_check import print_login_check
 from raftmft.cli.accounts.totp import totp_text
 from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.output import exit_if_json, print_json, print_table, second, usage_text
@@ -23,21 +23,21 @@ MAX_LISTED_FOLDERS = 3
 
 def user_row(u: dict[str, Any]) -> tuple[Any, ...]:
     """Returns the cells of a user in the table of `user list`."""
-    state = u.get("state") or ("enabled" if u["enabled"] else "disabled")  # an older node reports no state
-    folders = u.get("shared_folders", [])
+    state = u["state"]
+    folders = u["shared_folders"]
     usage = f"{counted(u['files'], 'file')}, {usage_text(u)}" if u["files"] else usage_text(u)
-    uses_home = u.get("has_home", True) or u["files"] or u["used_bytes"]
+    uses_home = u["has_home"] or u["files"] or u["used_bytes"]
     return (
         u["name"],
         u["uid"],
-        "enabled, cannot log in" if state == "enabled" and u.get("login_problem") else state,
+        "enabled, cannot log in" if state == "enabled" and u["login_problem"] else state,
         len(u["keys"]),
         "yes" if u["has_password"] else "no",
         usage if uses_home else "none",
         ",".join(folders) or "-" if len(folders) <= MAX_LISTED_FOLDERS else counted(len(folders), "folder"),
         f"{u['sessions']} of {u['max_sessions'] or 'unlimited'}",
         "read only" if u["read_only"] else "read and write",
-        f"{u['last_login']} from {u['last_address']}" if u.get("last_login") else "-",
+        f"{u['last_login']} from {u['last_address']}" if u["last_login"] else "-",
     )
 
 
@@ -64,7 +64,7 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
         (print_json if output == "json" else _print_effective)(client.get(f"{route(USER, name)}/effective", path=path))
         return
     value = client.get(f"/api/v1/users/{quote(name, safe='')}")
-    check = get_login_check(client, name, address)
+    check = client.get(f"{route(USER, name)}/login-check", address=address)
     exit_if_json(output, value | {"login_check": check})
     print_table(COLUMNS, [user_row(value)])
     click.echo(totp_text(value))
@@ -76,13 +76,11 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
         {field: value.get(field) for field in DEFAULTS[USER]},
         ("enabled", "read_only", "keys", "quota_bytes", "max_sessions"),
     )
-    if check is not None:
-        print_login_check(check)
+    print_login_check(check)
 
 
 def _print_password(user: dict[str, Any]) -> None:
-    """An older node reports no dates."""
-    if expires := user.get("password_expires"):
+    if expires := user["password_expires"]:
         changed = f"changed {second(user['password_changed'])}, " if user["password_changed"] else ""
         click.echo(f"password {changed}{'expired' if user['password_expired'] else 'expires'} {second(expires)}")
 
@@ -104,9 +102,8 @@ def _print_effective(value: dict[str, Any]) -> None:
             for rule in value["rules"]
         ],
     )
-    if "protocols" in value:
-        click.echo(f"\nprotocols: {', '.join(value['protocols']) or 'none, so the user cannot log in'}")
-    if value.get("start_directory", "/") != "/":
+    click.echo(f"\nprotocols: {', '.join(value['protocols']) or 'none, so the user cannot log in'}")
+    if value["start_directory"] != "/":
         print_terms({"start_directory": value["start_directory"]})
     if value["limits"]:
         click.echo()

@@ -57,7 +57,7 @@ def list_messages(client: Client, output: str, before: int | None, limit: int, *
                 one["name"],
                 size_text(one["size"]),
                 one["state"] + (f": {one['detail']}" if one["direction"] == IN and one["detail"] else ""),
-                one.get("outcome") or "",
+                one["outcome"] or "",
                 one["message_id"],
             )
             for one in found
@@ -82,8 +82,8 @@ def show(client: Client, output: str, id_: str) -> None:
     facts = {
         "message": one["id"],
         "state": one["state"] + (one["detail"] and f": {one['detail']}"),
-        "outcome": one.get("outcome"),
-        "reason": one.get("reason"),
+        "outcome": one["outcome"],
+        "reason": one["reason"],
         "time": one["time"],
         "from": sender,
         "to": recipient,

@@ -25,7 +25,7 @@ COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address
 
 
 class _Kind(click.Choice):
-    """A kind of record, or the panel's word for it. Its value is the stored kind, which older nodes accept too."""
+    """A kind of record, or the panel's word for it. Its value is the stored kind."""
 
     def __init__(self) -> None:
         super().__init__((*KINDS, *KIND_WORDS))
@@ -97,7 +97,7 @@ def query(client: Client, output: str, path: str | None, after: int | None, limi
     """
     wanted = {**filters, "path": _rooted(path)}
     page = ask(client, "", **wanted, after=after, limit=limit, newest="true" if after is None else None)
-    if after is None and page.get("more"):
+    if after is None and page["more"]:
         page |= _with_whole_index(client, page, wanted)
     records = page["records"]
     if output == "json":
@@ -106,9 +106,9 @@ def query(client: Client, output: str, path: str | None, after: int | None, limi
     else:
         print_table(COLUMNS, [[record.get(column) for column in COLUMNS] for record in records])
     note_holders(page)
-    if after is not None or not page.get("more"):
+    if after is not None or not page["more"]:
         note_removed(page)
-    if page.get("more"):
+    if page["more"]:
         click.echo(
             f"there are older records: continue with --before {records[0]['index']}"
             if after is None

@@ -11,7 +11,6 @@ import json
 import os
 import sys
 from collections.abc import Callable
-from itertools import zip_longest
 from typing import IO, Any
 
 from raftmft import __version__
@@ -83,10 +82,9 @@ def _write(
         if form == "csv" and through < 0:
             stream.write((BOM + csv_text([CSV_COLUMNS])).encode())  # without a BOM, Excel assumes a code page
         through = page["through"] if through < 0 else through
-        protocols = page.get("protocols", ())  # older nodes do not send them
         records = [
             {**record, "protocol": protocol}
-            for record, protocol in zip_longest(page["records"], protocols)
+            for record, protocol in zip(page["records"], page["protocols"], strict=True)
             if record["index"] <= through
         ]
         for record in records:

@@ -187,7 +187,7 @@ def _print(output: str, about: dict[str, Any]) -> None:
     ]
     if settings.get("profile"):
         lines.insert(3, f"profile: {settings['profile']}")
-    if window := about.get("renewal_window"):
+    if window := about["renewal_window"]:
         lines.append(
             f"the CA's renewal window: {second(window['start'])} to {second(window['end'])}"
             + (window["explanation_url"] and f"; see {window['explanation_url']}")

@@ -9,7 +9,7 @@ from typing import IO, Any
 import click
 
 from raftmft.cli.common import references
-from raftmft.cli.common.client import Client, NodeCommand, NotFound
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.inputs import as_usage_error, is_interactive
 from raftmft.cli.common.output import exit_if_json, print_warnings, progress, terminal_width
 from raftmft.cli.common.tables import wrapped
@@ -19,10 +19,6 @@ from raftmft.text.display import counted, one_line
 LIMIT_S = 180.0
 ITEM_LIMIT_S = 0.05
 """The additional time for each item of a file, because many kinds of item need a log entry of their own."""
-OLD_NODE = (
-    "rules, retention policies, second factors, certificate authorities, bans and more: this node runs an "
-    "older version; export from an upgraded node"
-)
 
 
 def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -> None:
@@ -81,7 +77,7 @@ def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bo
     value = _send(client, body, dry_run=dry_run)
     if not is_previewed:
         _print_losses(value)
-    print_warnings(value.get("warnings", ()))  # an older node reports none
+    print_warnings(value["warnings"])
     exit_if_json(output, value)
     width = terminal_width()
     for line in value["changes"]:
@@ -105,10 +101,7 @@ def export(client: Client, output: str, with_hashes: bool) -> None:
     hashes = "true" if with_hashes else None
     with progress("exporting"):
         document = client.get("/api/v1/export", LIMIT_S, hashes=hashes)
-        try:
-            left_out = client.get("/api/v1/export/left-out", LIMIT_S, hashes=hashes)["left_out"]
-        except NotFound:
-            left_out = [OLD_NODE]
+        left_out = client.get("/api/v1/export/left-out", LIMIT_S, hashes=hashes)["left_out"]
     for line in left_out:
         click.echo(f"not exported: {one_line(line)}", err=True)
     if output == "json":
@@ -143,9 +136,9 @@ def _confirm(preview: dict[str, Any]) -> None:
     for line in removals:
         click.echo(one_line(line), err=True)
     _print_losses(preview)
-    if removals or preview.get("losses"):
+    if removals or preview["losses"]:
         click.confirm(f"Make {counted(len(preview['changes']), 'change')}, including these?", abort=True, err=True)
 
 
 def _print_losses(value: dict[str, Any]) -> None:
-    print_warnings(value.get("losses", ()))
+    print_warnings(value["losses"])

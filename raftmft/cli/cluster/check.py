@@ -15,7 +15,7 @@ MOST_SHOWN = 1000
 MAX_REMEDIES = 20
 WORSE = ("ok", "restoring", "degraded", "unknown", "lost")
 Key = tuple[int, str, int]
-"""Version, kind and id. Older nodes send only the version."""
+"""Version, kind and id."""
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft check sync")
@@ -75,19 +75,19 @@ def survey(client: Client, *, known: bool = False) -> dict[str, Any]:
                     "chunks": chunks,
                     "silent": sorted(silent),
                     "lacking": list(lacking.values()),
-                    "differing": page.get("differing", []),
+                    "differing": page["differing"],
                 }
             shown(f"{files} of {max(files, page['of'])} files, {counted(chunks, 'chunk')}")
 
 
 def _add(lacking: dict[Key, dict[str, Any]], row: dict[str, Any]) -> None:
     """Merges the rows of one file: a very large file is reported in several parts."""
-    before = lacking.setdefault((row["version"], row.get("kind", ""), row.get("id", 0)), row)
+    before = lacking.setdefault((row["version"], row["kind"], row["id"]), row)
     if before is not row:
         before["health"] = max(before["health"], row["health"], key=WORSE.index)
         before["lacking"] += row["lacking"]
         before["missing_on"] = sorted({*before["missing_on"], *row["missing_on"]})
-        if row.get("remedy"):
+        if row["remedy"]:
             before["remedy"] = row["remedy"]
 
 
@@ -110,7 +110,7 @@ def show(found: dict[str, Any]) -> None:
         click.echo(
             f"{counted(restoring, 'item is', 'items are')} still being restored from the backup; see raftmft status"
         )
-    remedies = dict.fromkeys(f"lost {row['what']}: {row['remedy']}" for row in rows if row.get("remedy"))
+    remedies = dict.fromkeys(f"lost {row['what']}: {row['remedy']}" for row in rows if row["remedy"])
     for line in list(remedies)[:MAX_REMEDIES]:
         click.echo(line)
     if len(remedies) > MAX_REMEDIES:
@@ -119,5 +119,5 @@ def show(found: dict[str, Any]) -> None:
 
 def _name(row: dict[str, Any]) -> str:
     """The path as raftmft file show takes it, and what the row is unless it is a file."""
-    what = row.get("what", "unfinished upload" if row["partial"] else "file")
+    what = row["what"]
     return f"/{row['user']}{row['path']}" + ("" if what == "file" else f" ({what})")

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import click
 
-from raftmft.cli.common.client import Client, NodeCommand, NoSuchRoute
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.inputs import Duration
 from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, second
-from raftmft.errors import RaftmftError
 
 MAX_DAYS = 36_500
 
@@ -26,10 +25,7 @@ def expiring(client: Client, output: str, within: int, user: str | None) -> None
     Items stay listed for 30 days after they expire. A member that does not answer, or a key that gpg cannot read, is
     reported as not checked. Only the admin role sees the invitations of administrators.
     """
-    try:
-        found = client.get("/api/v1/expiring", within=f"{within}s", user=user)
-    except NoSuchRoute:
-        raise RaftmftError("this node's version cannot list what expires; use an upgraded node") from None
+    found = client.get("/api/v1/expiring", within=f"{within}s", user=user)
     exit_if_json(output, found)
     if found["items"]:
         print_table(

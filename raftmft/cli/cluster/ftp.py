@@ -8,7 +8,7 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.cluster.https import print_certificate
-from raftmft.cli.common.client import Client, NodeGroup, NoSuchRoute, NotFound
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import as_usage_error
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, print_warnings, say, second
@@ -50,7 +50,7 @@ def show(client: Client, output: str) -> None:
     exit_if_json(output, about)
     columns = ("explicit TLS", "implicit TLS", "passive ports", "advertised")
     print_table(("member", *columns), list(map(_row, about["members"])))
-    if gateways := about.get("gateways"):
+    if gateways := about["gateways"]:
         unknown = {"passive_ports": "unknown", "advertise": "unknown"}
         print_table(("gateway", *columns), [_row(one if one["passive_ports"] else one | unknown) for one in gateways])
     for member in about["members"]:
@@ -118,7 +118,7 @@ def _print_cas(answer: dict[str, Any], output: str) -> None:
     if not answer["client_cas"]:
         click.echo("No CA is trusted, so clients are not asked for a certificate.")
     for one in answer["client_cas"]:
-        usage = "" if one.get("has_client_usage", True) else ", lacks the clientAuth usage"
+        usage = "" if one["has_client_usage"] else ", lacks the clientAuth usage"
         click.echo(f"{one_line(one['subject'])}, valid until {one['expires']}{usage}\n  {one['fingerprint']}")
 
 
@@ -142,7 +142,7 @@ def list_certificates(client: Client, output: str) -> None:
     """
     print_list(
         output,
-        _call(client, "GET", CLIENT_CERTS)["certificates"],
+        client.get(CLIENT_CERTS)["certificates"],
         ("user", "state", "expires", "fingerprint"),
         lambda one: (one["user"], one["state"], second(one["expires"]), one["fingerprint"]),
     )
@@ -160,7 +160,7 @@ def accept(client: Client, output: str, user: str, certificate: str) -> None:
     """
     if not certificate.upper().startswith("SHA256:"):
         certificate = _text_of(click.File("rb").convert(certificate, None, click.get_current_context()), "partner")
-    answer = _call(client, "POST", _route_of(user), {"certificate": certificate})
+    answer = client.call("POST", _route_of(user), {"certificate": certificate})
     print_warnings(answer["warnings"])
     say(
         output,
@@ -183,20 +183,13 @@ def remove_certificate(client: Client, output: str, preview: Preview, user: str,
     if not fingerprint or "/" in fingerprint:
         raise click.UsageError("give a fingerprint from raftmft ftp client-cert list.")
     preview.confirm("ftp client-cert remove", "Stop accepting this certificate?", name=user, fingerprint=fingerprint)
-    answer = _call(client, "DELETE", f"{_route_of(user)}/{quote(fingerprint, safe='')}")
+    answer = client.call("DELETE", f"{_route_of(user)}/{quote(fingerprint, safe='')}")
     print_warnings(answer["warnings"])
     say(output, answer, "The certificate is no longer accepted. To end existing sessions, run raftmft sessions kill.")
 
 
 def _route_of(user: str) -> str:
     return f"{CLIENT_CERTS}/{route(USER, user).rpartition('/')[2]}"
-
-
-def _call(client: Client, method: str, path: str, body: dict[str, str] | None = None) -> Any:
-    try:
-        return client.call(method, path, body)
-    except NoSuchRoute:
-        raise NotFound("this node's version cannot accept single certificates; upgrade all members first") from None
 
 
 def _text_of(file: IO[bytes], owner: str) -> str:

@@ -15,7 +15,6 @@ from raftmft.cli.common.output import output_option, say
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cluster.keyexport import KeyExport, read_export, write_export
 from raftmft.cluster.keyring import KeyRing, RingKey
-from raftmft.core.command import FULL_BACKUPS
 from raftmft.core.members.key_exports import FIRST_KEY
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir, Seed
@@ -127,9 +126,8 @@ def _record(member: DataDir, node: Client, made: KeyExport) -> None:
         return
     if not await_record(node, receipt):
         click.echo(
-            f"The cluster records this export when this member's node runs with a quorum at feature level "
-            f"{FULL_BACKUPS} or higher. A stopped member may have missed a rotation; "
-            "raftmft status will then say so.",
+            "The cluster records this export when this member's node runs with a quorum. A stopped member may have "
+            "missed a rotation; raftmft status will then say so.",
             err=True,
         )
     elif is_outdated(node):

@@ -38,8 +38,8 @@ def list_members(client: Client, output: str) -> None:
     """
     members = client.get("/api/v1/members")["members"]
     exit_if_json(output, members)
-    zoned = any(m.get("zone") for m in members)
-    has_https = any(m.get("https") for m in members)
+    zoned = any(m["zone"] for m in members)
+    has_https = any(m["https"] for m in members)
     print_table(
         (
             "name",
@@ -69,7 +69,7 @@ def list_members(client: Client, output: str) -> None:
                 m["gossip_port"],
                 m["version"],
                 m["feature_level"],
-                m.get("state", "unknown"),
+                m["state"],
                 *((m["https"] or "off",) if has_https else ()),
             )
             for m in members

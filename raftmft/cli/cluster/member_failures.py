@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, NodeGroup, NoSuchRoute
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, say, second
-from raftmft.errors import RaftmftError
 from raftmft.text.display import counted
 
 _PATH = "/api/v1/local-failures"
@@ -36,8 +33,7 @@ def failures() -> None:
 @failures.command("list", epilog="Example: raftmft member failures list -o json")
 def list_failures(client: Client, output: str) -> None:
     """List the services that a member cannot use."""
-    with _upgraded():
-        found = client.get(_PATH)
+    found = client.get(_PATH)
     exit_if_json(output, found)
     if not found["failures"]:
         click.echo("no member is known to fail where others succeed")
@@ -84,15 +80,6 @@ def report(client: Client, output: str, name: str, service: str | None) -> None:
 
 
 def _change(client: Client, name: str, verb: str, service: str | None) -> Any:
-    with _upgraded():
-        return client.call(
-            "POST", f"{_PATH}/{quote(name, safe='')}/{verb}", {} if service is None else {"service": service}
-        )
-
-
-@contextmanager
-def _upgraded() -> Iterator[None]:
-    try:
-        yield
-    except NoSuchRoute:
-        raise RaftmftError("this node's version does not record local failures; use an upgraded node") from None
+    return client.call(
+        "POST", f"{_PATH}/{quote(name, safe='')}/{verb}", {} if service is None else {"service": service}
+    )

@@ -39,7 +39,7 @@ def wait_until_copied(client: Client, name: str, path: str, timeout_s: float, dr
             while True:
                 leaving = client.get(f"{path}/leaving")
                 now = time.monotonic()
-                waiting, lacking = leaving["waiting_for"], leaving.get("lacking", [])
+                waiting, lacking = leaving["waiting_for"], leaving["lacking"]
                 if not waiting:
                     if not leaving["sessions"] or now >= begun + drain_timeout_s:
                         return
@@ -74,7 +74,7 @@ def why_still_needed(client: Client, path: str, timeout_s: float) -> str:
     is_settling = True
     while (needed := client.get(f"{path}/stopping")["needed"]) and is_settling and time.monotonic() < deadline:
         is_settling = any(
-            one["state"] == "alive" and (one.get("has_share") is False or one.get("health") == "behind")
+            one["state"] == "alive" and (one["has_share"] is False or one["health"] == "behind")
             for one in client.get("/api/v1/status")["members"]
         )
         time.sleep(POLL_S)

@@ -67,8 +67,7 @@ def status(client: Client, output: str, wait: str | None, timeout: float | None,
             continue
         print_json(document) if output == "json" else click.echo("\n".join(_lines(document)))
         if not watch:
-            availability = document.get("availability", document["verdict"])  # earlier versions have only the verdict
-            return EXIT[availability if wait else document["verdict"]]
+            return EXIT[document["availability" if wait else "verdict"]]
         time.sleep(WATCH_EVERY_S)
 
 
@@ -123,7 +122,7 @@ def _serving(members: list[dict[str, Any]]) -> list[str]:
     def told(serves: bool) -> str:
         names: dict[str, list[str]] = {}
         for member in members:
-            if member.get("serves") is serves:  # version 0.1.0 does not report it
+            if member["serves"] is serves:
                 names.setdefault(member["why"], []).append(member["name"])
         return ", ".join(f"{', '.join(who)} ({why})" for why, who in names.items())
 
@@ -153,7 +152,7 @@ def _missing(document: dict[str, Any]) -> str:
     """If a member cannot report, the number is an upper bound, and each of those chunks may lack several copies."""
     count = document["under_replicated"]
     has_dead = any(member["state"] == "dead" for member in document["members"])
-    is_explained = bool(document.get("under_replicated_note")) and count > document["to_copy"]["chunks"]
+    is_explained = bool(document["under_replicated_note"]) and count > document["to_copy"]["chunks"]
     if count and (has_dead or is_explained):
         return f"up to {counted(count, 'chunk')} under-replicated"
     return f"{counted(count, 'copy', 'copies')} missing"
@@ -183,8 +182,8 @@ def _summary(document: dict[str, Any], width: int | None) -> list[str]:
     prose = [
         f"cluster {document['cluster']}: {verdict}",
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}",
-        *([f"failure tolerance is reduced: {note}"] if (note := document.get("can_lose_note")) else []),
-        *describe_zones(document.get("zones", [])),
+        *([f"failure tolerance is reduced: {note}"] if (note := document["can_lose_note"]) else []),
+        *describe_zones(document["zones"]),
         *describe_missing_zones(document),
     ]
     lines = [line for text in prose for line in wrapped(text, width)]
@@ -218,14 +217,14 @@ def _bullet(text: str, width: int | None) -> list[str]:
 def _details(document: dict[str, Any], width: int | None) -> list[str]:
     members = document["members"]
     prose = [
-        *([_space(document)] if "live_bytes" in document else []),
+        _space(document),
         *backup_lines(document),
         *map(_gateway, document.get("gateways", [])),
         *_serving(members),
         *_unwrapped(members),
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"{_missing(document)}; {_level(document)}",
-        *filter(None, [document.get("under_replicated_note")]),
+        *filter(None, [document["under_replicated_note"]]),
         *_voting(document),
         *_scores(members),
         *_distances(members),
@@ -249,13 +248,12 @@ def _members(members: list[dict[str, Any]], width: int | None) -> list[str]:
         ],
         width,
     )
-    # A member that runs 0.1.0 reports no disk.
     disks = table_lines(
         ("name", "disk", "size", "room", "live", "reclaimable", "to copy"),
         [
             (
                 m["name"],
-                _disk(m) if _is_current(m) else "unknown",
+                _disk(m) if m["is_reporting"] else "unknown",
                 *_if_current(
                     m,
                     *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
@@ -263,7 +261,7 @@ def _members(members: list[dict[str, Any]], width: int | None) -> list[str]:
                 ),
             )
             for m in members
-            if m.get("disk_size_bytes") or "disk" in m and not _is_current(m)
+            if m["disk_size_bytes"] or not m["is_reporting"]
         ],
         width,
     )
@@ -292,7 +290,7 @@ def describe_zones(found: list[dict[str, Any]]) -> list[str]:
 
 def describe_missing_zones(document: dict[str, Any]) -> list[str]:
     """Returns a line that names the members without a zone, if others have one."""
-    in_zones = {name for zone in document.get("zones", []) for name in zone["members"]}
+    in_zones = {name for zone in document["zones"] for name in zone["members"]}
     names = [member["name"] for member in document["members"] if member["name"] not in in_zones]
     if not in_zones or not names:
         return []
@@ -300,9 +298,9 @@ def describe_missing_zones(document: dict[str, Any]) -> list[str]:
 
 
 def _voting(document: dict[str, Any]) -> list[str]:
-    """Returns a line that names the voters, unless all members vote. Earlier versions do not report `voting`."""
-    voting = document.get("voting")
-    if not voting or not voting["non_voters"]:
+    """Returns a line that names the voters, unless all members vote."""
+    voting = document["voting"]
+    if not voting["non_voters"]:
         return []
     return [
         f"a quorum needs {voting['quorum']} of the voters {', '.join(voting['voters'])}; not voting: "
@@ -325,41 +323,36 @@ def _gateway(gateway: dict[str, Any]) -> str:
 
 
 def _unwrapped(members: list[dict[str, Any]]) -> list[str]:
-    names = [member["name"] for member in members if member.get("is_wrapped") is False]
+    names = [member["name"] for member in members if member["is_wrapped"] is False]
     return [f"keys are not wrapped on {', '.join(names)}"] if names else []
 
 
 def _scores(members: list[dict[str, Any]]) -> list[str]:
-    scores = [f"{m['name']} {m['score']:.1f} ({m['score_cause']})" for m in members if m.get("score") is not None]
+    scores = [f"{m['name']} {m['score']:.1f} ({m['score_cause']})" for m in members if m["score"] is not None]
     return [f"routing scores (lower is better): {', '.join(scores)}"] if scores else []
 
 
 def _distances(members: list[dict[str, Any]]) -> list[str]:
-    """Returns a line with the round trips, and one for each distant member. Earlier versions report neither."""
+    """Returns a line with the round trips, and one for each distant member."""
     times = [
         f"{m['name']} {1000 * m['majority_round_trip_s']:.1f} ms"
         for m in members
-        if m.get("majority_round_trip_s") is not None
+        if m["majority_round_trip_s"] is not None
     ]
     return [
         *([f"round trips to a majority: {', '.join(times)}"] if len(times) > 1 else []),
         *(
             f"{m['name']} is distant, so other members are preferred: {m['distance_reason']}"
             for m in members
-            if m.get("is_distant")
+            if m["is_distant"]
         ),
     ]
 
 
 def _disk(member: dict[str, Any]) -> str:
-    is_slow = member["disk"] == "fine" and member.get("health") in ("slow", "stalled")
+    is_slow = member["disk"] == "fine" and member["health"] in ("slow", "stalled")
     return str(member["health" if is_slow else "disk"])
 
 
-def _is_current(member: dict[str, Any]) -> bool:
-    """Returns whether the member's figures are current. Earlier versions do not report `is_reporting`."""
-    return bool(member.get("is_reporting", member["state"] == "alive"))
-
-
 def _if_current(member: dict[str, Any], *cells: object) -> tuple[object, ...]:
-    return cells if _is_current(member) else (UNKNOWN,) * len(cells)
+    return cells if member["is_reporting"] else (UNKNOWN,) * len(cells)

@@ -30,8 +30,6 @@ TIMEOUT_S = 30.0
 REMOVAL_TIMEOUT_S = 3600.0
 """A home or folder with millions of files is deleted in many steps."""
 MAX_TOKEN_CHARS = 1024
-_FORMER_NO_ROUTE = "there is no /api/"
-"""NO_ROUTE as the earliest versions word it."""
 _TOKEN = re.compile(r"raftmft-[0-9]{1,18}-[A-Za-z0-9_-]{43}")
 
 
@@ -252,8 +250,8 @@ def _error(status: int, data: bytes) -> RaftmftError:
         return NoQuorum(text)
     if code == "unknown":
         return OutcomeUnknown(text)
-    if status == 404 and text.startswith((NO_ROUTE, _FORMER_NO_ROUTE)):
-        return NoSuchRoute(text)
+    if status == 404 and text.startswith(NO_ROUTE):
+        return NoSuchRoute(f"{text}; if this node runs an older version, use an upgraded node")
     return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, NodeCommand, NoSuchRoute
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.inputs import is_interactive
 from raftmft.cli.common.output import print_json
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
@@ -20,7 +20,6 @@ from raftmft.text.display import one_line
 
 ROUTE = "/api/v1/impact"
 LIMIT_S = 120.0
-TOO_OLD = "this node runs an older version and cannot preview the command"
 _JUDGED_BY_HEALTH = ("member remove", "member set-mode", "config set")
 """Commands whose refusal can end at any moment. Sending one in spite of it could run it without the question."""
 
@@ -46,15 +45,10 @@ class Preview:
             impact = self._fetch(command, query)
         except (NodeUnreachable, NoQuorum):
             raise
-        except RaftmftError as error:
-            is_too_old = isinstance(error, NoSuchRoute)
-            if is_too_old and self.dry_run:
-                raise RaftmftError(f"{TOO_OLD}, so nothing was changed; run it on an upgraded node") from None
-            if not is_too_old and (self.dry_run or may_ask):
+        except RaftmftError:
+            if self.dry_run or may_ask:
                 raise
-            if is_too_old and may_ask:
-                click.echo(f"Warning: {TOO_OLD}.", err=True)
-            has_losses = is_too_old
+            has_losses = False
         else:
             if self.dry_run:
                 self._print_dry_run(impact, command)
@@ -73,10 +67,7 @@ class Preview:
 
         It asks once, and returns the previews. The JSON output of a dry run is their list.
         """
-        try:
-            impacts = [self._fetch(command, query) for query in queries]
-        except NoSuchRoute:
-            raise RaftmftError(f"this node runs a version without {command}; upgrade all members first") from None
+        impacts = [self._fetch(command, query) for query in queries]
         if self.dry_run and self.output == "json":
             print_json([{"dry_run": True, **impact} for impact in impacts])
             raise click.exceptions.Exit(0)

@@ -254,4 +254,4 @@ any_holder_option = click.option(
     callback=lambda _context, _option, is_set: "true" if is_set else None,
     help="Match --user as it was recorded, whichever account had that name, instead of following today's account.",
 )
-"""Its value is that of the query parameter, which is omitted unless it is set, because older nodes refuse it."""
+"""Its value is that of the query parameter, which is omitted unless it is set."""

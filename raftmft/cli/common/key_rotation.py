@@ -10,7 +10,6 @@ from typing import Any
 import click
 
 from raftmft.cli.common.client import Client
-from raftmft.core.command import FULL_BACKUPS
 from raftmft.errors import RaftmftError
 
 POLL_S = 0.05
@@ -39,7 +38,7 @@ def await_rotation(client: Client) -> None:
 
 def await_record(client: Client, receipt: Path) -> bool:
     """Waits briefly for the node to record an export. Returns whether it has done so."""
-    _wait_while(client, lambda status: status["feature_level"] >= FULL_BACKUPS and receipt.exists())
+    _wait_while(client, lambda _: receipt.exists())
     return not receipt.exists()
 
 

@@ -1,4 +1,4 @@
-"""Reads a member's health from the status document. Versions before 0.5.0 report only its liveness."""
+"""Reads a member's health from the status document."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 def condition(member: Mapping[str, Any]) -> str:
     """Returns "alive" for a member that works, and otherwise what it is instead, such as "slow" or "dead"."""
-    health = member.get("health", "healthy")
+    health = member["health"]
     return str(health if member["state"] == "alive" and health != "healthy" else member["state"])
 
 

@@ -122,7 +122,7 @@ def progress(what: str) -> Iterator[Callable[[str], None]]:
 def usage_text(owner: dict[str, Any]) -> str:
     """Describes a user's or folder's usage, like "9.0 MiB of 10.0 MiB (4.0 MiB partial)"."""
     quota = size_text(owner["quota_bytes"]) if owner["quota_bytes"] else "unlimited"
-    partial_bytes = owner.get("partial_bytes")  # an older node does not report it
+    partial_bytes = owner["partial_bytes"]
     partial = f" ({size_text(partial_bytes)} partial)" if partial_bytes else ""
     return f"{size_text(owner['used_bytes'])} of {quota}{partial}"
 

@@ -337,5 +337,5 @@ def print_terms(fields: Fields, without: tuple[str, ...] = ()) -> None:
 def print_problems(kind: str, consequence: str, *things: Fields) -> None:
     """Prints a line for each problem of these rules, jobs or other things, like "job orders cannot run: PROBLEM"."""
     for thing in things:
-        for problem in thing.get("problems", ()):  # earlier versions do not report those of rules
+        for problem in thing["problems"]:
             click.echo(one_line(f"{kind} {thing['name']} {consequence}: {problem}"))

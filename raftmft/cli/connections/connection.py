@@ -130,7 +130,7 @@ def list_connections(client: Client, output: str) -> None:
                 one["url"],
                 _used_by(one),
                 _time(one["last_use"]),
-                "paused" if one.get("paused") else _result(one["last_use"]),
+                "paused" if one["paused"] else _result(one["last_use"]),
             )
             for one in found
         ],
@@ -148,7 +148,7 @@ def show(client: Client, output: str, name: str) -> None:
     one = client.get(_route(name))
     exit_if_json(output, one)
     use = one["last_use"]
-    down = one.get("down")
+    down = one["down"]
     print_terms(
         {
             "name": one["name"],
@@ -156,25 +156,25 @@ def show(client: Client, output: str, name: str) -> None:
             "protocol": one["protocol"],
             "server": one["host"] and address_text(one["host"], one["port"]),
             "region": one["s3_region"],
-            "file_mode": one.get("file_mode"),
+            "file_mode": one["file_mode"],
             **_as2_terms(Terms.of(one)),
             "addressing": one["s3_addressing"],
             "trusts": "; ".join(one["trusts"]),
             "accepts_ssh-rsa": one["ssh_rsa"],
-            "encryption": one.get("s3_sse"),
-            "kms_key": one.get("s3_sse_kms_key_id"),
-            "legacy_algorithms": one.get("legacy_algorithms") and "allowed",
+            "encryption": one["s3_sse"],
+            "kms_key": one["s3_sse_kms_key_id"],
+            "legacy_algorithms": one["legacy_algorithms"] and "allowed",
             "client_certificate": one["client_certificate"]
             and counted(one["client_certificate"].count("-----BEGIN"), "certificate"),
-            "credential_process": one.get("s3_credential_process"),
-            "tenant": one.get("azure_tenant"),
-            "client_id": one.get("azure_client_id"),
+            "credential_process": one["s3_credential_process"],
+            "tenant": one["azure_tenant"],
+            "client_id": one["azure_client_id"],
             "secrets": ", ".join(one["secrets"]).replace("_", " "),
             "note": one["note"],
             "used_by": _used_by(one) or "nothing",
-            "parallel": one.get("parallel") or None,
+            "parallel": one["parallel"] or None,
             "paused": _pause_text(one),
-            "waiting_events": one.get("waiting") or None,
+            "waiting_events": one["waiting"] or None,
             "down": down and f"since {second(down['since'])}; next probe at {second(down['next_probe'])}",
             "last_use": f"{_time(use)} on {use['member']}: {_result(use)}" if use else "none since it was last changed",
             "last_error": use and use["error"],
@@ -334,7 +334,7 @@ def _as2_terms(terms: Terms) -> dict[str, Any]:
 
 
 def _pause_text(one: dict[str, Any]) -> str:
-    if not (paused := one.get("paused")):
+    if not (paused := one["paused"]):
         return ""
     return f"from {second(paused['since'])} until {second(paused['until']) if paused['until'] else 'it is resumed'}"
 

@@ -214,7 +214,7 @@ def show(client: Client, output: str, name: str) -> None:
     exit_if_json(output, one)
     holidays = sorted(one["holidays"], key=_is_past)
     more = len(one["holidays"]) - MAX_LISTED_HOLIDAYS
-    business_days = ", ".join(one.get("business_days", ()))
+    business_days = ", ".join(one["business_days"])
     print_terms(
         {
             "name": one["name"],
@@ -226,7 +226,7 @@ def show(client: Client, output: str, name: str) -> None:
             "minimum_size_bytes": one["min_bytes"],
             "date_offset": one["date_offset"],
             "offset_days": business_days and f"{business_days}, except holidays",
-            "notify": ", ".join(one.get("notify", ())),
+            "notify": ", ".join(one["notify"]),
             "note": one["note"],
             "disabled": not one["enabled"],
             "progress": _progress(one),
@@ -245,7 +245,7 @@ def show(client: Client, output: str, name: str) -> None:
     if one["next_deadlines"]:
         click.echo("\n  ".join(["next deadlines:", *(deadline["local"] for deadline in one["next_deadlines"])]))
     print_problems("expectation", "is broken", one)
-    print_warnings(one.get("warnings", ()))
+    print_warnings(one["warnings"])
 
 
 @expect.command(cls=PreviewedCommand, epilog="Example: raftmft expect remove orders")
@@ -361,8 +361,8 @@ def _is_past(holiday: str) -> bool:
 
 
 def _files(one: dict[str, Any]) -> str:
-    where = posixpath.join(one["folder"], one["path"]) if one.get("path") else one["folder"]
-    parts = {"from": one["user"], "in": where, "except": ", ".join(one.get("exclude", ()))}
+    where = posixpath.join(one["folder"], one["path"]) if one["path"] else one["folder"]
+    parts = {"from": one["user"], "in": where, "except": ", ".join(one["exclude"])}
     return " ".join([one["names"], *(f"{word} {text}" for word, text in parts.items() if text)])
 
 

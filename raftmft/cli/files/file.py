@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from typing import Any
 
 import click
 
 from raftmft.cli.backup.recreation import restore_removed_folder
 from raftmft.cli.cluster import check
-from raftmft.cli.common.client import Client, Conflict, NodeGroup, NotFound
+from raftmft.cli.common.client import Client, Conflict, NodeGroup
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Moment, as_text
@@ -103,11 +102,9 @@ def list_files(
         rows = _all(client, "files", "name", path=as_text(folder)) if folder else _all(client, "uploads", "id")
         keys = ("kind", "size", "mtime", "name") if folder else ("session", "user", "saved_bytes", "path")
         print_list(output, rows, keys)
-        if folder and output != "json":
-            with suppress(NotFound):  # an older node does not have this route
-                if rows := _all(client, "partials", "id", path=as_text(folder)):
-                    click.echo("\npartial uploads, which count in the quota:")
-                    _print_partials(rows)
+        if folder and output != "json" and (rows := _all(client, "partials", "id", path=as_text(folder))):
+            click.echo("\npartial uploads, which count in the quota:")
+            _print_partials(rows)
         return 0
     found = check.survey(client, known=True)
     if output == "json":

@@ -76,7 +76,7 @@ def add(client: Client, output: str, name: str, **settings: Any) -> None:
     """
     has_others = output != "json" and client.get(_PATH)["gateways"]
     added = client.call("POST", _PATH, {"name": name, **_given(settings)})
-    if has_others and added.get("pool") == "":
+    if has_others and added["pool"] == "":
         click.echo("For FTPS behind a load balancer, run this for each gateway: raftmft gateway set NAME --pool public")
     _print_token(output, added)
 
@@ -106,14 +106,14 @@ def set_gateway(client: Client, output: str, name: str, **settings: Any) -> None
         raise click.UsageError("there is nothing to change; give --address, --require-session-reuse or --pool")
     value = client.call("PATCH", _path_of(name), given)
     subject = f"the gateway {value['name']}"
-    pool = value.get("pool")
+    pool = value["pool"]
     lines = {
         "address": f"the members now dial {subject} at {value['address']}",
         "pool": f"{subject} is now in " + (f"the pool {pool}" if pool else "no pool"),
         "require_session_reuse": (
             f"new FTPS logins through {subject} must reuse their TLS session; for a client that cannot, run: "
             "raftmft user set NAME --ftp-session-reuse-exempt"
-            if value.get("require_session_reuse")
+            if value["require_session_reuse"]
             else f"{subject} does not require TLS session reuse; raftmft doctor shows what is still protected"
         ),
     }
@@ -159,13 +159,13 @@ def _row(one: dict[str, Any]) -> list[Any]:
         "members": ", ".join(one["members"]),
         "ports": ports,
         **_reported(one),
-        "reuse": one.get("session_reuse", "unknown"),
+        "reuse": one["session_reuse"],
     }
     return [shown[column] for column in _COLUMNS]
 
 
 def _reported(one: dict[str, Any]) -> dict[str, str]:
-    if not one.get("listen"):
+    if not one["listen"]:
         return {"listen": "unknown", "passive": "unknown"}
     ftps = one["ftps"]
     return {"listen": one["listen"], "passive": f"{ftps['passive_ports']} at {ftps['advertise']}" if ftps else ""}

@@ -183,7 +183,7 @@ class _Observer:
         return str(max(rows, key=lambda row: row["id"])["member"]) if rows else UNKNOWN_MEMBER
 
     def sample(self, client_pids: Sequence[int]) -> UsageSample:
-        """Returns the usage counters. Members of earlier versions do not report any."""
+        """Returns the usage counters."""
         return UsageSample(
             self._rows("usage", "members"),
             time.monotonic(),

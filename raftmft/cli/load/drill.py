@@ -24,7 +24,6 @@ from raftmft.cli.load.drill_run import Drill, DrillSettings, utc_now
 from raftmft.cli.load.drill_target import TargetDrill, summary
 from raftmft.cli.load.target import LoadTarget, found_or_started
 from raftmft.cli.server.systemd import schedule_drill
-from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.drill import report as reports
 from raftmft.drill.restored_files import SAMPLE_BYTES, SAMPLE_FILES
@@ -32,7 +31,7 @@ from raftmft.drill.traffic import USUAL_RATE
 from raftmft.drill.verdict import KINDS, LOSE_ZONE
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.owner import user_text
-from raftmft.node.members.faults import MAX_SECONDS, PARTITION, SLOW_DISK
+from raftmft.node.members.faults import MAX_SECONDS, PARTITION
 from raftmft.repository.storage.locations import StorageLocation
 
 RESTORE = "restore-backup"
@@ -273,10 +272,7 @@ def _allowed(
             f"a drill puts load on the cluster {status['cluster']} and may end client sessions; add "
             "--yes to run it, or use a temporary cluster with --dev 3"
         )
-    older = [one["name"] for one in status["members"] if one["feature_level"] < RELEASE_0_5]
-    if SLOW_DISK in kinds and older:
-        raise ConfigError(f"a slow-disk drill needs version 0.5.0 or later on every member; upgrade {', '.join(older)}")
-    is_possible = {PARTITION: is_dev, SLOW_DISK: not older, LOSE_ZONE: bool(zones)}
+    is_possible = {PARTITION: is_dev, LOSE_ZONE: bool(zones)}
     if "all" in kinds:
         kinds = [kind for kind in KINDS if is_possible.get(kind, True)]
     return {kind: zones if kind == LOSE_ZONE else [""] for kind in kinds}
@@ -284,8 +280,6 @@ def _allowed(
 
 def _zones(status: dict[str, Any], zone: str | None) -> list[str]:
     """Returns the zones to take down. Their members decide later whether that is safe."""
-    if older := [one["name"] for one in status["members"] if one["feature_level"] < RELEASE_0_6]:
-        raise ConfigError(f"a lose-zone drill needs version 0.6.0 or later on every member; upgrade {', '.join(older)}")
     zones = [one["name"] for one in status["zones"]]
     if not zones:
         raise ConfigError("no member has a zone; assign zones with raftmft member set-zone")

@@ -106,7 +106,7 @@ class Drill:
         if leader is None:
             raise NotBegun("the cluster has no leader; see raftmft status")
         # Voters come first, because the failure of a non-voter does not test the quorum.
-        members = sorted(status["members"], key=lambda member: member.get("role") == "non-voter")
+        members = sorted(status["members"], key=lambda member: member["role"] == "non-voter")
         followers = [member["name"] for member in members if member["name"] != leader]
         if self._kind == "restore-backup":
             try_restore(self._target, dict(self._traffic.record.stored), self._settings.restore_options, self._note)
@@ -194,7 +194,7 @@ class Drill:
         while time.monotonic() < deadline:
             with suppress(RaftmftError):
                 status = self._target.client.get("/api/v1/status")
-                health = next((m.get("health") for m in status["members"] if m["name"] == name), None)
+                health = next((m["health"] for m in status["members"] if m["name"] == name), None)
                 if not is_reported and health not in (None, "healthy"):
                     is_reported = True
                     self._note(f"{name} is reported as {health}")

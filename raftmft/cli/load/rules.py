@@ -1,4 +1,4 @@
-"""Finds the rules that the traffic of a benchmark or drill starts if its user is an ordinary one."""
+"""Finds the rules that the traffic of a benchmark starts if its user is an ordinary one."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from raftmft.core.rules.selection import DirectoryLocation, selection_of
 
 TRIGGERS = {"login", "mkdir", "inspect", "upload", "download", "delete"}
 """What such traffic does if nothing fails."""
-FAULT_TRIGGERS = {"login-refused", "upload-failed"}
 
 
 def rules_for_benchmark(client: Client, user: str, directory: str, names: Sequence[str]) -> list[str]:
@@ -23,7 +22,7 @@ def rules_for_benchmark(client: Client, user: str, directory: str, names: Sequen
     """
     route = f"/api/v1/users/{quote(user, safe='')}"
     account = client.get(route)
-    path = posixpath.join(client.get(f"{route}/effective").get("start_directory", "/"), directory)
+    path = posixpath.join(client.get(f"{route}/effective")["start_directory"], directory)
     folder = client.get(f"{route}/effective", path=path)["rules"][0]["folder"]
     tree = f"/:{folder}" if folder else f"/{account['name']}"
     location = DirectoryLocation(tree + path, user, None)
@@ -34,28 +33,16 @@ def rules_for_benchmark(client: Client, user: str, directory: str, names: Sequen
             rule = rule | {"path": ""}
         return not all(selection_of(rule).unmet(location, name.encode()) for name in names)
 
-    return [
-        rule["name"]
-        for rule in _rules_of(client, TRIGGERS, account["name"], account["groups"], folder)
-        if selects(rule)
-    ]
+    return [rule["name"] for rule in _rules_of(client, account["name"], account["groups"], folder) if selects(rule)]
 
 
-def rules_for_new_user(client: Client) -> list[str]:
-    """Returns the rules that some file in the home of a user without groups can start."""
-    rules = _rules_of(client, TRIGGERS | FAULT_TRIGGERS, None, (), None)
-    return [rule["name"] for rule in rules if not rule.get("path", "").startswith("/")]
-
-
-def _rules_of(
-    client: Client, triggers: set[str], user: str | None, groups: Sequence[str], folder: str | None
-) -> list[dict[str, Any]]:
+def _rules_of(client: Client, user: str, groups: Sequence[str], folder: str | None) -> list[dict[str, Any]]:
     own: dict[str, set[str | None]] = {"users": {user}, "groups": set(groups), "folders": {folder}}
     return [
         rule
         for rule in client.get("/api/v1/rules")["rules"]
         if rule["enabled"]
-        and triggers.intersection(rule["on"])
+        and TRIGGERS.intersection(rule["on"])
         and all(not rule[condition] or names.intersection(rule[condition]) for condition, names in own.items())
         and SFTP in (rule.get("protocols") or SFTP).split(",")
     ]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import pwd
-import secrets
 import shutil
 import subprocess
 import tempfile
@@ -18,18 +17,15 @@ from pathlib import Path
 import click
 
 from raftmft.cli.common.client import Client, NotFound
-from raftmft.cli.common.output import print_warnings, progress
-from raftmft.cli.load.rules import rules_for_new_user
+from raftmft.cli.common.output import progress
 from raftmft.cli.server.dev import start_limit_s
 from raftmft.coordination.routing import SERVING
 from raftmft.core.identity.credentials.host_keys import PREVIOUS
-from raftmft.core.levels import RELEASE_0_6
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.immutable import immutable
 from raftmft.interpreter import python_command
 from raftmft.node.keys.sshkeys import make_ssh_key
 from raftmft.text.addresses import address_of
-from raftmft.text.display import clipped, counted
 
 DEV_GRACE_S = 30.0
 """Added to the time limit of `raftmft dev`, so that it reports its own error first."""
@@ -160,10 +156,11 @@ def _running(
     private, public = make_ssh_key()
     target.key.touch(0o600)
     target.key.write_bytes(private)
-    name = _add_user(client, purpose, public)
+    # The traffic of a temporary user starts no rules.
+    name = client.call("POST", "/api/v1/temporary-users", {"purpose": purpose, "key": public})["name"]
     account = f"/api/v1/users/{name}"
     try:
-        if client.get(account).get("must_enroll"):
+        if client.get(account)["must_enroll"]:
             client.call("PATCH", account, {"totp_exempt": True})
         yield replace(target, user=name)
     finally:
@@ -172,22 +169,6 @@ def _running(
                 client.call("DELETE", account)
         except RaftmftError as error:
             raise RaftmftError(f"{error}; later run raftmft user remove {name}") from None
-
-
-def _add_user(client: Client, purpose: str, public_key: str) -> str:
-    """Adds a user whose traffic starts no rules, and returns the name. Raises RaftmftError if that is impossible."""
-    if client.get("/api/v1/status")["feature_level"] >= RELEASE_0_6:
-        return str(client.call("POST", "/api/v1/temporary-users", {"purpose": purpose, "key": public_key})["name"])
-    too_old = f"below feature level {RELEASE_0_6}, test files count as real ones"
-    if rules := rules_for_new_user(client):
-        raise ConfigError(
-            f"{too_old}, and could start {counted(len(rules), 'rule')} ({clipped(', '.join(rules))}); upgrade all "
-            "members first, or use a temporary cluster with --dev 3"
-        )
-    print_warnings([f"{too_old} in transfer lists and reports"])
-    name = f"{purpose}-{secrets.token_hex(4)}"
-    client.call("POST", "/api/v1/users", {"name": name, "keys": [public_key]})
-    return name
 
 
 @contextmanager

@@ -238,16 +238,16 @@ def show(client: Client, output: str, name: str) -> None:
             "connection": one["connection"],
             "from": (one["from"] or ".") + ", with subdirectories" * one["recursive"],
             "names": one["names"],
-            "exclude": ", ".join(one.get("exclude", ())) or "none",
+            "exclude": ", ".join(one["exclude"]) or "none",
             "user": one["user"],
             "to": one["to"] + (one["location"] and f" ({one['location']})"),
             "schedule": one["schedule"] or "none",
             "takes_a_file": _readiness(one),
             "afterwards": f"move to {one['move_to']}" if one["after"] == "move" else one["after"],
-            **({"former_archives": ", ".join(one["former_archives"])} if one.get("former_archives") else {}),
+            **({"former_archives": ", ".join(one["former_archives"])} if one["former_archives"] else {}),
             "if_exists": one["if_exists"],
-            "if_unchanged": one.get("if_unchanged", "take"),  # as an older node does
-            "max_wait": duration_text(one["max_wait_s"]) if one.get("max_wait_s") else "none",
+            "if_unchanged": one["if_unchanged"],
+            "max_wait": duration_text(one["max_wait_s"]) if one["max_wait_s"] else "none",
             "running": running and f"run {running['id']} on {running['member']}: {running['text']}",
             "last_run": last and f"{second(last['began'])}, {last['state']}: {last['text']}",
             "last_success": second(one["last_success"]),
@@ -257,10 +257,10 @@ def show(client: Client, output: str, name: str) -> None:
     )
     if last:
         print_failures(last)
-    if one.get("lost_files"):
+    if one["lost_files"]:
         click.echo(f"lost: {job_runs.loss_text(name, one['lost_files'])}")
     print_problems("job", "cannot run", one)
-    print_warnings(one.get("warnings", []))
+    print_warnings(one["warnings"])
 
 
 @job.command(cls=PreviewedCommand, epilog="Example: raftmft job remove statements")

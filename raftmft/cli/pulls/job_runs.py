@@ -100,7 +100,7 @@ def run_job(client: Client, output: str, name: str, dry_run: bool, limit: int | 
         except KeyboardInterrupt:
             click.echo(f"The run continues; to stop it, run: raftmft job cancel {name}", err=True)
             raise
-        print_warnings(run.get("warnings", []))
+        print_warnings(run["warnings"])
         _report(output, name, run)
 
 
@@ -146,7 +146,7 @@ def _report(output: str, name: str, run: Run) -> None:
     if run["error"]:
         verb = "was cancelled" if run["state"] == "cancelled" else "failed"
         raise RaftmftError(one_line(f"run {run['id']} {verb}: {run['text']}"))
-    if run.get("lost"):  # an older node does not report it
+    if run["lost"]:
         raise RaftmftError(loss_text(name, run["lost"]))
     if run["failed"]:
         raise RaftmftError(f"{counted(run['failed'], 'file')} failed; fix the cause, and run the job again")
@@ -177,7 +177,7 @@ def _dry_run(client: Client, output: str, name: str, limit: int | None) -> None:
         click.echo(f"({unlisted} more; raise --limit to list them)")
     others = [f"{counts[action]} {words}" for action, words in _PLANNED.items() if counts[action]]
     click.echo(f"Would take {', '.join([counted(counts['take'], 'file'), *others])}. Dry run: nothing was changed.")
-    print_warnings(plan.get("warnings", []))
+    print_warnings(plan["warnings"])
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft job cancel statements")

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, NoSuchRoute
+from raftmft.cli.common.client import Client
 from raftmft.cli.common.impact import Preview
 from raftmft.cli.common.inputs import is_interactive
 from raftmft.cli.common.output import print_json, progress
@@ -43,12 +43,7 @@ def run_restore(client: Client, body: dict[str, Any], *, dry_run: bool, may_ask:
     Returns its description with "dry_run" and "steps": all steps of a dry run, and otherwise those that were not
     carried out. Raises RaftmftError if there is no plan, or if the node stops answering.
     """
-    try:
-        restore: Restore = client.call("POST", ROUTE, body)
-    except NoSuchRoute:
-        raise RaftmftError(
-            "this node runs an older version that cannot restore to a point in time; upgrade all members first"
-        ) from None
+    restore: Restore = client.call("POST", ROUTE, body)
     route = f"{ROUTE}/{restore['id']}"
     try:
         restore = _follow(client, restore)

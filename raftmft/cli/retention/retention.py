@@ -125,7 +125,7 @@ def list_policies(client: Client, output: str) -> None:
 
 
 def _trash_text(policy: dict[str, Any]) -> str:
-    if not policy["trash_s"] and (default_s := policy.get("default_trash_s")):  # an older node reports none
+    if not policy["trash_s"] and (default_s := policy["default_trash_s"]):
         return f"{period_text(default_s)} (default)"
     return period_text(policy["trash_s"])
 

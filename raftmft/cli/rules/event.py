@@ -78,9 +78,9 @@ def show(client: Client, output: str, number: int) -> None:
     exit_if_json(output, value)
     facts = value["facts"]
     omitted = ("facts", "date", "stem", "name", "history") + ("sent_name",) * (facts.get("sent_name") == facts["name"])
-    omitted += ("request",) * (not value.get("request"))
-    omitted += ("progress",) * (not value.get("progress"))
-    omitted += ("superseded",) * (not value.get("superseded"))
+    omitted += ("request",) * (not value["request"])
+    omitted += ("progress",) * (not value["progress"])
+    omitted += ("superseded",) * (not value["superseded"])
     omitted += ("files", "next_file") + ("names",) * bool(value.get("files"))
     if batch := value.pop("batch", None):
         facts |= {"count": batch["count"], "size": batch["size"], "names": facts["names"].replace("\n", ", ")}
@@ -93,7 +93,7 @@ def show(client: Client, output: str, number: int) -> None:
             ("file", "size", "user"),
             [(one["file"] + " (marker)" * one["marker"], one["size"], one["user"]) for one in files],
         )
-    if history := value.get("history"):  # an older node does not report it
+    if history := value["history"]:
         click.echo()
         print_table(
             ("time", "step", "attempt", "action", "state", "answer"),
@@ -157,9 +157,9 @@ def _subject(event: dict[str, Any]) -> str:
 
 
 def _remark(event: dict[str, Any]) -> str:
-    if event.get("waits_for"):
+    if event["waits_for"]:
         return f"waits for {event['waits_for']}"
-    blocks = event.get("blocks") and f"blocks {counted(event['blocks'], 'later event')}"
+    blocks = event["blocks"] and f"blocks {counted(event['blocks'], 'later event')}"
     return "; ".join(filter(None, (blocks, *map(event.get, ("request", "progress", "superseded", "error")))))
 
 

@@ -435,11 +435,11 @@ def _report(output: str, value: dict[str, Any], text: str) -> None:
 
 
 def _warn(value: dict[str, Any]) -> None:
-    print_warnings(value.get("warnings", ()))  # a member of an earlier version has none
+    print_warnings(value["warnings"])
 
 
 def _print_steps(value: dict[str, Any]) -> None:
-    for number, (line, file) in enumerate(zip_longest(value["actions"], value.get("inputs", ())), 1):
+    for number, (line, file) in enumerate(zip_longest(value["actions"], value["inputs"]), 1):
         click.echo(f"{number}. {one_line(line)}" + (f"\n   gets {file}" if file else ""))
     for number, line in enumerate(value.get("on_failure", ()), len(value["actions"]) + 1):
         click.echo(f"{number}. on failure: {one_line(line)}")

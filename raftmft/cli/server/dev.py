@@ -22,7 +22,7 @@ import click
 
 from raftmft.cli.common.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
-from raftmft.core.command import PULL_JOBS
+from raftmft.core import levels
 from raftmft.core.identity.credentials.host_keys import CURRENT, ED25519, PREVIOUS
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
@@ -191,7 +191,7 @@ class DevCluster:
             first.get(f"/api/v1/users/{USER}")
         except NotFound:
             public = (self.folder / f"{USER}.key.pub").read_text().strip()
-            self._wait(lambda: first.get("/api/v1/status")["feature_level"] >= PULL_JOBS, stop)  # for FTPS
+            self._wait(lambda: first.get("/api/v1/status")["feature_level"] >= levels.CURRENT.newest, stop)
             if stop.wanted:
                 return
             first.call(

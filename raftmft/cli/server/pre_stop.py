@@ -143,7 +143,7 @@ def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) ->
     fetching = [
         member["name"]
         for member in storing
-        if member["state"] == "alive" and (member["missing_chunks"] or not member.get("has_share", True))
+        if member["state"] == "alive" and (member["missing_chunks"] or not member["has_share"])
     ]
     if fetching and (len(storing) == 1 or not status["can_lose"]["disks"]):
         return f"content is still being copied on {', '.join(fetching)}"

@@ -46,7 +46,7 @@ class StatefulSet:
         except RaftmftError:
             return
         # A foreground deletion keeps the StatefulSet, with its old scale, until all its pods have ended.
-        with suppress(RaftmftError):  # the role of an older chart may read only the scale
+        with suppress(RaftmftError):
             if self.replicas and (self._get("", "metadata") or {}).get("deletionTimestamp"):
                 self.replicas = 0
 

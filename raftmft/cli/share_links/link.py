@@ -82,7 +82,7 @@ def list_links(
     )
     affected: dict[str, list[int]] = {}
     for one in links:
-        for warning in one.get("warnings", ()):
+        for warning in one["warnings"]:
             affected.setdefault(warning, []).append(one["id"])
     for warning, (first, *others) in affected.items():
         more = f" and {len(others)} more" if others else ""
@@ -131,8 +131,8 @@ def show(client: Client, output: str, number: int, page: int | None) -> None:
         "link": f"{one['id']} ({one['kind']})",
         "user": _owner(one),
         one["type"]: one["path"],
-        "selected": one.get("selected") and counted(one["selected"], "entry", "entries"),
-        "size limit": one.get("max_bytes") and size_text(one["max_bytes"]),
+        "selected": one["selected"] and counted(one["selected"], "entry", "entries"),
+        "size limit": one["max_bytes"] and size_text(one["max_bytes"]),
         "location": one["location"],
         "created": one["created"],
         "expires": one["expires"],
@@ -140,23 +140,23 @@ def show(client: Client, output: str, number: int, page: int | None) -> None:
         "addresses": ", ".join(one["emails"]),
         "used": _use(one),
         "last used": one["last_used"] or "never",
-        "ended": one.get("ended"),
+        "ended": one["ended"],
         "problem": one["problem"],
     }
-    recipients = [("recipient", _recipient(recipient)) for recipient in one.get("recipients", ())]
-    lines = [*facts.items(), *recipients, *(("warning", warning) for warning in one.get("warnings", ()))]
+    recipients = [("recipient", _recipient(recipient)) for recipient in one["recipients"]]
+    lines = [*facts.items(), *recipients, *(("warning", warning) for warning in one["warnings"])]
     if one["kind"] == "share":
-        lines += [("offered", f"{file['path']} ({size_text(file['size'])})") for file in one.get("files", ())]
+        lines += [("offered", f"{file['path']} ({size_text(file['size'])})") for file in one["files"]]
     lines += [
         (
             "downloaded" if one["kind"] == "share" else "uploaded",
             f"{use['time']} {use['path']} by {visitor_text(use['email'], use['name'])}",
         )
-        for use in one.get("uses", ())
+        for use in one["uses"]
     ]
     lines += [
-        ("note", one.get("files_truncated") and "not all files of this link are on record"),
-        ("note", one.get("more") and f"there are more files or uses; add --page {(page or 1) + 1}"),
+        ("note", one["files_truncated"] and "not all files of this link are on record"),
+        ("note", one["more"] and f"there are more files or uses; add --page {(page or 1) + 1}"),
     ]
     say(output, one, "\n".join(f"{label:<12}{one_line(value)}" for label, value in lines if value))
 
@@ -214,14 +214,14 @@ def _protection(one: dict[str, Any]) -> str:
 def _recipient(one: dict[str, Any]) -> str:
     mail = "accepted by the mail server" if one["mail"] == "sent" else f"mail {one['mail']}"
     state = "withdrawn" if one["withdrawn"] else mail
-    started = f", {counted(one['downloads'], 'download')} started" if one.get("downloads") else ""
+    started = f", {counted(one['downloads'], 'download')} started" if one["downloads"] else ""
     return f"{one['email']} ({state}{started}, {counted(one['files'], 'file')} transferred)"
 
 
 def _use(one: dict[str, Any]) -> str:
     if one["kind"] == "request":
         return counted(one["uploads"], "upload")
-    each = f" (limit {most} per file and recipient)" if (most := one.get("max_downloads_per_recipient")) else ""
+    each = f" (limit {most} per file and recipient)" if (most := one["max_downloads_per_recipient"]) else ""
     if one["max_downloads"]:
         return f"{one['downloads']} of {counted(one['max_downloads'], 'download')}{each}"
     return counted(one["downloads"], "download") + each

@@ -135,7 +135,7 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
     note_removed(one)
     exit_if_json(output, one)
     first = one["timeline"][0]["transfer"]
-    is_whole = not one["more"] and not name and not one.get("limited")
+    is_whole = not one["more"] and not name and not one["limited"]
     facts = {
         "transfer": f"{one['id']} ({one['kind']})",
         "result": ": ".join(filter(None, (_result(one), _reason(one)))),
@@ -161,7 +161,7 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
         ("time", "step", "state", "what happened"),
         [[step["time"], step["step"], step["state"], _text(step, one["id"])] for step in one["timeline"]],
     )
-    if one.get("limited"):
+    if one["limited"]:
         click.echo("note: a manager sees only what their own users did with the file", err=True)
     if one["more"]:
         click.echo(
@@ -169,7 +169,7 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
             "--path for all records",
             err=True,
         )
-    elif name and not one.get("limited") and len(one["timeline"]) == 1 and not one["locations"]:
+    elif name and not one["limited"] and len(one["timeline"]) == 1 and not one["locations"]:
         click.echo(f"no file of this transfer matches '{one_line(name)}'; omit --name to see all", err=True)
 
 

@@ -106,13 +106,6 @@ def test_ctrl_c_says_whether_the_removal_goes_on(clock: SimpleNamespace, capsys:
     assert "n4 is still a member, and its content is still being copied" in capsys.readouterr().err
 
 
-def test_the_wait_accepts_the_response_format_of_the_first_release(
-    clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]
-) -> None:
-    wait({"mode": "leaving", "waiting_for": ["n1"], "sessions": 0}, {"mode": "x", "waiting_for": [], "sessions": 0})
-    assert capsys.readouterr().err == "removing n4: waiting for n1\n"
-
-
 def test_a_long_list_of_members_is_shortened_in_the_summary() -> None:
     assert member_waits.summary([one(f"n{n}", "silent") for n in range(9)]).endswith("n3 does not answer, and 5 more")
 

@@ -13,6 +13,8 @@ from raftmft.cli.common.exit_codes import NO_QUORUM, SUCCESS
 )
 def test_waiting_continues_until_the_timeout_if_the_quorum_is_lost_after_the_probe(wait, timeout, code, capsys):
     verdicts = iter(("no-quorum", "ok"))
-    client = SimpleNamespace(call=lambda *_: {}, get=lambda _: {"verdict": next(verdicts)})
+    client = SimpleNamespace(
+        call=lambda *_: {}, get=lambda _: dict.fromkeys(("verdict", "availability"), next(verdicts))
+    )
     assert status.callback(client, "json", wait, timeout, False) == code
     assert capsys.readouterr().out.count("verdict") == 1

@@ -39,6 +39,7 @@ def run(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> 
     answer = {
         "host_keys": [],
         "records": [],
+        "more": False,
         "token": "t",
         "expires": "then",
         "network": "n",

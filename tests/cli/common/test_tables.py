@@ -1,13 +1,10 @@
 """Tables fit, lose nothing, and break no word."""
 
 import pytest
-from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 from rich.cells import cell_len
 
-from raftmft.cli.cluster.status import status
-from raftmft.cli.common.client import Client
 from raftmft.cli.common.tables import table_lines, wrapped
 
 pytestmark = pytest.mark.slow
@@ -37,37 +34,3 @@ def test_wide_cells_move_below_their_row_unless_the_output_is_piped() -> None:
 def test_a_number_stays_with_its_unit() -> None:
     assert wrapped("room for 1.5 GiB of files", 13) == ["room for", "1.5 GiB of", "files"]
     assert wrapped("SHA256:ab0 SHA256:cd", 13) == ["SHA256:ab0", "SHA256:cd"]
-
-
-def test_status_accepts_the_response_format_of_the_first_release(monkeypatch) -> None:
-    monkeypatch.setattr(
-        Client,
-        "get",
-        lambda *_: {
-            "cluster": "files",
-            "verdict": "ok",
-            "reasons": [],
-            "leader": "a",
-            "term": 1,
-            "commit_index": 9,
-            "can_lose": {"members": 0, "disks": 0},
-            "under_replicated": 0,
-            "feature_level": 1,
-            "members": [
-                {
-                    "name": "a",
-                    "mode": "active",
-                    "role": "leader",
-                    "state": "alive",
-                    "applied_index": 9,
-                    "sessions": 0,
-                    "load": 0.0,
-                    "disk_free_bytes": 1536,
-                    "version": "0.1.0",
-                    "feature_level": 1,
-                }
-            ],
-        },
-    )
-    shown = CliRunner().invoke(status, ["--data-dir", "d"], catch_exceptions=False).output
-    assert shown.startswith("cluster files: ok\n") and "1.5 KiB" in shown

@@ -18,6 +18,8 @@ RUNNING = {
     "error": "",
     "failed": 0,
     "failures": [],
+    "lost": 0,
+    "warnings": [],
 }
 DONE = RUNNING | {"state": "done", "text": "took 1 file (2 B)", "ended": "2027-03-01T06:00:00.000Z"}
 

@@ -9,8 +9,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import requests
 
-from raftmft.cli.accounts.login_check import get_login_check
 from raftmft.cli.common.client import Client
+from raftmft.cli.common.terms import route
 from tests.support.accounts.slapd import Slapd
 from tests.support.browser.provider import CLIENT, SECRET, Provider
 from tests.support.browser.steps import client
@@ -48,7 +48,8 @@ class Partner:
     def check(self, address=HERE):
         """Returns what `user show` shows, without the cost of a process."""
         (name,) = shlex.split(self.name)
-        return get_login_check(Client(self.cluster.node("n1")["data_dir"], None), name, address)
+        client = Client(self.cluster.node("n1")["data_dir"], None)
+        return client.get(f"{route('user', name)}/login-check", address=address)
 
     def reason(self, code):
         return next((reason for reason in self.check()["reasons"] if reason["code"] == code), None)

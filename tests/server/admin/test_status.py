@@ -79,7 +79,7 @@ def printed(monkeypatch: pytest.MonkeyPatch, document: dict[str, Any]) -> Any:
 
 
 ENTRY = {"kind": "syslog", "count": 1, "text": "It fails.", "command": "raftmft audit syslog show"}
-TARGET = {"name": "far", "age_seconds": None, "running": None, "schedule": "", "warnings": []}
+TARGET = {"name": "far", "age_seconds": None, "running": None, "schedule": "", "verify_every_s": 0, "warnings": []}
 
 
 @pytest.mark.parametrize(

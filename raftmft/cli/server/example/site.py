@@ -21,7 +21,6 @@ from raftmft.cli.server.example import traffic
 from raftmft.cli.server.example.clients import Clients
 from raftmft.cli.server.example.document import FILE, local_parts
 from raftmft.cluster.certificates import write_file
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.errors import RaftmftError
 from raftmft.features.as2.key_files import generated
 from raftmft.outbound.remote.mount import MARKER
@@ -100,7 +99,6 @@ class ExampleSite:
         self._api.call("PUT", "/api/v1/retention/keepers", {"keepers": [f"token:{name}" for name in KEEPERS]})
 
     def _configure(self) -> None:
-        self._wait(lambda: self._api.get("/api/v1/status")["feature_level"] >= RELEASE_0_5)
         self._document["options"]["https.public_url"] = self._about["nodes"][0]["https"]
         self._document["users"]["supplier"]["keys"] = [(self._folder / "demo.key.pub").read_text().strip()]
         self._apply(self._document)

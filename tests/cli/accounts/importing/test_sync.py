@@ -12,7 +12,6 @@ import trio
 
 from raftmft.cli.accounts.importing.sending import ROUTE, send
 from raftmft.cli.accounts.importing.unix import Tree
-from raftmft.cli.common.client import NotFound
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
 from raftmft.features.accounts.api.user_import import UserImportApi
@@ -20,6 +19,7 @@ from raftmft.features.accounts.importing.findings import Fields
 from raftmft.features.accounts.importing.merging import IN_BOTH, IN_CLUSTER, NOT_READ
 from raftmft.features.accounts.importing.reconciling import DELETED, NO_RECORD, Choices, Reconciliation
 from raftmft.node.api.operations import Caller
+from raftmft.node.auth.failed_logins import HASHER
 from raftmft.node.config.plans import run_plan
 from raftmft.node.keys.hashes import password_matches
 from raftmft.node.runtime.errors import Rejected
@@ -35,16 +35,12 @@ pytestmark = pytest.mark.slow
 
 
 class Site(Cluster):
-    """Also serves as the command's client. With `is_old`, it lacks the routes that version 0.4.0 lacks."""
-
-    is_old = False
+    """Also serves as the command's client."""
 
     def call(self, method: str, path: str, body: Any = None, **_: Any) -> Any:
         assert SECRET not in str(body)
         api = self.api
         if path.startswith(ROUTE):
-            if self.is_old:
-                raise NotFound(path)
             api = Client(UserImportApi(self.state, self).operations(), self._authenticate)
             api.token = "any"
         answer = trio.run(api.ask, method, path, body)
@@ -227,13 +223,12 @@ def test_a_user_stays_disabled_if_the_file_with_its_restriction_was_not_read(sit
     assert site.imports(passwd, sync=True) == {"acme enabled": NOT_READ}
 
 
-def test_users_from_an_older_node_are_compared_and_can_be_adopted(site: Site, tmp_path: Path) -> None:
+def test_users_without_a_record_are_compared_and_can_be_adopted(site: Site, tmp_path: Path) -> None:
     original = dump(tmp_path / "first", user(password=SECRET), user("gone"), user("deleted"))
-    site.is_old = True
-    site.imports(original)
-    with pytest.raises(RaftmftError, match="older version"):
-        site.imports(original, sync=True)
-    site.is_old = False
+    # Version 0.4.0 imported users in this way, and kept no record.
+    found = found_in(original)
+    found.users["acme"].fields["password_hash"] = HASHER.hash(SECRET)
+    site.call("POST", "/api/v1/apply", {"document": found.document()})
     site.ok(c.UserRemove("deleted"))
     now = user(password=SECRET, status=0)
     assert site.sync(now) == {"acme enabled": NO_RECORD} and "(gone)" in str(site.report["warnings"])

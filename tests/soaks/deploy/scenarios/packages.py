@@ -26,7 +26,7 @@ client() { sftp -b - -i key -o StrictHostKeyChecking=accept-new "$@" acme@127.0.
 FIRST_USE = r"""
 test -z "$(type -P python python3)"
 test "$(systemctl is-active raftmft) $(systemctl is-enabled raftmft)" = 'inactive disabled'
-COMP_WORDS="raftmft doc" COMP_CWORD=1 _RAFTMFT_COMPLETE=bash_complete raftmft | grep doctor
+_RAFTMFT_LINE="raftmft doc" _RAFTMFT_WORD=doc _RAFTMFT_COMPLETE=bash_complete raftmft | grep doctor
 grep _RAFTMFT_COMPLETE /usr/share/bash-completion/completions/raftmft
 zgrep wait /usr/share/man/man1/raftmft-member-drain.1.gz
 grep "^  ldap3 .*LGPL" /usr/share/doc/raftmft/copyright
