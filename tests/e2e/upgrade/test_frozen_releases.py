@@ -1,7 +1,6 @@
 """The frozen data directory and backups of each release open whole in this version (tests/support/frozen/README.md)."""
 
 import json
-import tarfile
 from dataclasses import replace
 
 import pytest
@@ -11,8 +10,12 @@ from raftmft.core.levels import CURRENT
 from raftmft.node.host.settings import FILE_NAME, load, render
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.hosts import Host, port_options
-from tests.support.cluster.released import VERSIONS
-from tests.support.frozen.reading import FROZEN, PASSWORD, Node, digest, read_digest
+from tests.support.cluster.upgrades import agree_in
+from tests.support.frozen import FROZEN, RELEASES, cluster
+from tests.support.frozen.cluster import frozen_cluster
+from tests.support.frozen.reading import PASSWORD, Node, digest, read_digest, unpack
+
+__all__ = ["frozen_cluster"]
 
 CONTENTS = {path.stem: json.loads(path.read_text()) for path in sorted(FROZEN.glob("*.json"))}
 MAX_BYTES = 1_000_000
@@ -28,12 +31,6 @@ pytestmark = pytest.mark.timings({"core.fs.partials.EXPIRE_AFTER_MS": CENTURY_MS
 
 def having(backup):
     return [version for version, contents in CONTENTS.items() if backup in contents["backups"]]
-
-
-def unpack(version, folder):
-    with tarfile.open(FROZEN / f"{version}.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python 3.11.2 has no filters
-        archive.extractall(folder)
 
 
 def start(hosts, host, contents, copies=True):
@@ -134,7 +131,7 @@ def without_large_files(contents):
     return contents | {"files": contents["files"] | {"bulk": {}}}
 
 
-@pytest.mark.parametrize("version", VERSIONS.values())
+@pytest.mark.parametrize("version", RELEASES)
 def test_each_release_is_frozen_and_small(version):
     assert version in CONTENTS, f"run ./scripts/freeze {version}"
     assert sum((FROZEN / f"{version}.{suffix}").stat().st_size for suffix in ("json", "tar.xz")) < MAX_BYTES
@@ -143,7 +140,7 @@ def test_each_release_is_frozen_and_small(version):
 @pytest.mark.parametrize("version", CONTENTS)
 def test_a_data_directory_opens_whole(hosts, version):
     contents = CONTENTS[version]
-    unpack(version, hosts.folder)
+    unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
     host = Host("n1", hosts.folder / "data")
     names = ("sftp_port", "peer_port", "gossip_port", "admin_port", "https_port")
     settings = replace(load(host.data_dir), workers=1, **dict(zip(names, free_ports(len(names)), strict=True)))
@@ -162,7 +159,7 @@ def test_a_data_directory_opens_whole(hosts, version):
 @pytest.mark.parametrize("version", having("repository"))
 def test_a_repository_is_restored_whole(hosts, version):
     contents = without_large_files(CONTENTS[version])
-    unpack(version, hosts.folder)
+    unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
     node = restore(hosts, contents, "--from", hosts.folder / "repository")
     assert_same_objects(node, contents)
     assert_same_content(node, contents)
@@ -172,7 +169,7 @@ def test_a_repository_is_restored_whole(hosts, version):
 @pytest.mark.parametrize("version", having("state.backup"))
 def test_a_backup_file_restores_everything_but_the_content_of_files(hosts, version):
     contents = without_large_files(CONTENTS[version])
-    unpack(version, hosts.folder)
+    unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
     source = (hosts.folder / "state.backup", "--key-export", hosts.folder / "key.export")
     node = restore(hosts, contents, *source, copies=False)
     # The waiting event of this rule fails, because its file has no content.
@@ -182,3 +179,19 @@ def test_a_backup_file_restores_everything_but_the_content_of_files(hosts, versi
         listed = {path: {key: value for key, value in file.items() if key != "sha256"} for path, file in files.items()}
         assert node.files(user, content=False) == listed
     assert_accepts_uploads(node, contents)
+
+
+def test_three_killed_members_of_0_3_0_are_upgraded_together(frozen_cluster, hosts):
+    contents = cluster.CONTENTS
+    members = frozen_cluster.members
+    nodes = list(map(frozen_cluster.node, members))
+    hosts.start(*members)
+    hosts.wait_ready(*members)
+    wait_for("the feature level", lambda: all(node.get("status")["feature_level"] == CURRENT.newest for node in nodes))
+    hosts.settle(*members)
+    wait_for("equal states", lambda: agree_in([member.data_dir for member in members]))
+    for node in nodes:
+        assert frozen_cluster.acknowledged_files(node.host) == contents["files"], node.host.name
+        assert_same_objects(node, contents)
+    assert_work_continues(nodes[-1], contents)
+    assert not [member.name for member in members if "Traceback" in member.log.read_text()]

@@ -77,9 +77,14 @@ def restart(cluster, name, end, *, release=None, copies=True):
 
 def agree(cluster: Cluster, known: Features = CURRENT) -> bool:
     """Whether all members are seen at the same index now. AssertionError if two have another state at one index."""
+    return agree_in([Path(cluster.node(name)["data_dir"]) for name in cluster.names], known)
+
+
+def agree_in(data_dirs: list[Path], known: Features = CURRENT) -> bool:
+    """Like `agree`, for the members with these data directories."""
     found: dict[int, set[str]] = {}
-    for name in cluster.names:
-        db = sqlite3.connect(f"file:{cluster.node(name)['data_dir']}/state/state.db?mode=ro", uri=True)
+    for data_dir in data_dirs:
+        db = sqlite3.connect(f"file:{data_dir}/state/state.db?mode=ro", uri=True)
         try:
             db.execute("BEGIN")
             (applied,) = db.execute("SELECT applied FROM clock").fetchone()

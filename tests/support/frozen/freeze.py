@@ -19,8 +19,9 @@ from raftmft.cli.server.dev import free_ports
 from tests.support.cluster import released
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.hosts import Hosts
+from tests.support.frozen import FROZEN
 from tests.support.frozen.filling import STEPS, Site
-from tests.support.frozen.reading import FROZEN, PASSWORD, Node, digest
+from tests.support.frozen.reading import PASSWORD, Node, digest
 
 WORK = Path("/tmp/raftmft-frozen")
 """The data contains paths below this directory, so it has a neutral name."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import stat
+import tarfile
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, TypeVar
@@ -17,7 +18,6 @@ from raftmft.node.host.settings import load
 from tests.support.cluster.hosts import Host, Hosts
 
 T = TypeVar("T")
-FROZEN = Path(__file__).parent
 PASSWORD = "frozen tëst password"
 """Of all users and links, and the passphrase of the backups. Existing archives need it, so it cannot change."""
 KEY_USER = "bob"
@@ -29,6 +29,12 @@ SAMPLED_ABOVE_BYTES = 8 * MIB
 
 def digest(data: bytes) -> str:
     return hashlib.sha256(data).hexdigest()
+
+
+def unpack(path: Path, folder: Path) -> None:
+    with tarfile.open(path) as archive:
+        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python 3.11.2 has no filters
+        archive.extractall(folder)
 
 
 class Node:
