@@ -50,6 +50,9 @@ HistoryCheck = Callable[[str], Callable[[Exchange | None], Awaitable[None]]]
 with None if the member's release has no such check. It raises PeerRefused unless the link may be used.
 """
 
+ReleaseCheck = Callable[[str], Awaitable[None]]
+"""Called with a member that greets with protocol version 1. It raises PeerRefused if that release is too old."""
+
 Intercept = Callable[[bytes, peer.Hello], peer.Welcome | None]
 """Called with the certificate and the Hello of a dialing host, before it is identified. If it returns a Welcome, the
 connection ends with that.
@@ -95,6 +98,7 @@ class LocalIdentity:
     judge: Judge = nobody_else
     full_chain: Callable[[], Chain] = field(default=tuple)
     check_history: HistoryCheck | None = None
+    check_release: ReleaseCheck | None = None
     intercept: Intercept | None = None
 
     @classmethod
@@ -148,6 +152,7 @@ async def dial(
                 raise PeerRefused(f"{mismatch} {whose}; check the member's address")
             check = me.check_history(member) if me.check_history and channel == peer.CONTROL else None
             welcome = await _say_hello(me, stream, channel, member)
+            await _check_release(me, member, welcome.version)
             if check is not None:
                 await check(partial(_exchange, stream) if welcome.checks_history else None)
             _tune_for_channel(stream, channel)
@@ -200,6 +205,11 @@ async def answer(me: LocalIdentity, stream: PeerTlsStream, directory: Directory)
         member, hello = await _identify(me, stream, directory)
         if hello.channel == peer.LINEAGE:
             raise FrameError("the peer asked for this member's certificate chain twice")
+    try:
+        await _check_release(me, member, hello.version)
+    except PeerRefused as refusal:
+        await _refuse(me, stream, str(refusal))
+        raise
     check = me.check_history(member) if me.check_history and hello.channel == peer.CONTROL else None
     if check is not None and not hello.checks_history:
         try:
@@ -213,6 +223,11 @@ async def answer(me: LocalIdentity, stream: PeerTlsStream, directory: Directory)
         await check(partial(_exchange, stream))
     _tune_for_channel(stream, hello.channel)
     return member, hello.channel
+
+
+async def _check_release(me: LocalIdentity, member: str, version: int) -> None:
+    if version == peer.OLDEST and me.check_release is not None:
+        await me.check_release(member)
 
 
 async def _say_hello(me: LocalIdentity, stream: PeerTlsStream, channel: str, member: str) -> peer.Welcome:

@@ -178,6 +178,7 @@ CURRENT = Features(LEVELS)
 """The levels that this program supports."""
 PREVIOUS_RELEASE = RELEASE_0_6
 """The level of the previous release. A node serves from this level on, so only `core` knows the lower ones."""
+PREVIOUS_VERSION = "0.6.0"
 
 
 def not_yet(level: int, present: int) -> str:

@@ -14,7 +14,6 @@ import trio
 
 from raftmft import __version__
 from raftmft.coordination.swim import LoadReport
-from raftmft.core.levels import PREVIOUS_RELEASE
 from raftmft.errors import ConfigError, MemberRemoved
 from raftmft.node.auth.directory.revocations import end_revoked_sessions
 from raftmft.node.auth.session_policy import enforce_session_policy
@@ -24,7 +23,7 @@ from raftmft.node.config.plans import PlanFinisher
 from raftmft.node.host.allocator import TRIM_INTERVAL_S, trim_heap
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.heartbeat import HEARTBEAT
-from raftmft.node.host.systemd import report_start, report_stop
+from raftmft.node.host.systemd import report_start, report_stop, report_upgrade
 from raftmft.node.host.volumes import watch_content
 from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.members.faults import Faults
@@ -74,29 +73,34 @@ class Node(Components):
             if self.recovery_guard.is_given_up:
                 self.ports.opened.set()  # They stay closed, but systemd must not wait for them.
             else:
-                # Until this node serves clients, the listener relays them or reports that there is no quorum.
-                self.tasks.start(nursery, [essential("client-listeners", self.ports.run)])
                 nursery.start_soon(self._serve_clients)
             nursery.start_soon(self._watch_removal)
             nursery.start_soon(watch_content, self.data_dir, self.label_identity, self.repair_mark.reset)
             nursery.start_soon(self._abandon_disk_wait)
-            nursery.start_soon(report_start, self.serving, self.ports.opened)
+            nursery.start_soon(self._report_start)
             nursery.start_soon(HEARTBEAT.run)  # It ends with the components, so a shutdown that hangs is noticed too.
             await self.stop.wait()
             await self._drain()
             nursery.cancel_scope.cancel()
 
+    async def _report_start(self) -> None:
+        await report_upgrade(self.level_gate.opened, self.level_gate.reason)
+        await report_start(self.serving, self.ports.opened)
+
     async def _serve_clients(self) -> None:
-        await self.worker_settings.settled()  # workers are given host keys as they greet
         async with trio.open_nursery() as nursery:
+            if not self.level_gate.is_open:
+                await self._begin_epoch(nursery)  # This reports the level that this member supports.
+                await self._await_level()
+            # Until this node serves clients, the listener relays them or reports that there is no quorum.
+            self.tasks.start(nursery, [essential("client-listeners", self.ports.run)])
+            await self.worker_settings.settled()  # workers are given host keys as they greet
             self.tasks.start(
                 nursery,
                 [essential("workers", self.workers.run), essential("worker-settings", self.worker_settings.run)],
             )
-            await self.recovery_guard.may_serve.wait()
-            await self.epoch.begin()
-            while self.epoch.level < PREVIOUS_RELEASE:
-                await trio.sleep(0.02)
+            if not self.epoch.begun.is_set():
+                await self._begin_epoch(nursery)
             # Again, because the settings may have changed while this member was down.
             await self.worker_settings.settled()
             self.tasks.start(nursery, [essential("reference-counts", self.reference_counts.run)])
@@ -104,6 +108,17 @@ class Node(Components):
             self.tasks.start(nursery, [*self._serving_tasks(), *self._feature_tasks()])
             await self.ports.opened.wait()
             self.serving.set()
+
+    async def _begin_epoch(self, nursery: trio.Nursery) -> None:
+        """Boots this member, and starts the repair, without which `member remove` could not hand content over."""
+        await self.recovery_guard.may_serve.wait()
+        await self.epoch.begin()
+        self.tasks.start(nursery, [essential("repair", self.repairer.run)])
+
+    async def _await_level(self) -> None:
+        if not self.level_gate.is_open and self.level_gate.awaited():
+            log.warning("%s", self.level_gate.reason())
+        await self.level_gate.opened.wait()
 
     def _member_tasks(self) -> list[Task]:
         """Returns the tasks that run from the start, even without a quorum."""
@@ -143,7 +158,7 @@ class Node(Components):
         ]
 
     def _serving_tasks(self) -> list[Task]:
-        """Returns the tasks that need a boot epoch.
+        """Returns the tasks that need a boot epoch and the previous release's feature level.
 
         Those that copy or delete content, or that hold records which are not committed yet, are essential: after a bug,
         only a restart of the node makes their memory consistent again.
@@ -158,7 +173,6 @@ class Node(Components):
             essential("local-opens", self.local_opens.run),
             essential("place-cache", self.place_cache.run),
             essential("session-evictions", self.evictions.run),
-            essential("repair", self.repairer.run),
             essential("stand-in-copies", self.stand_ins.run),
             essential("small-file-copies", self.confirmation.run),
             essential("deduplication", self.deduplicator.run),

@@ -8,13 +8,15 @@
 6. Features, workers, client ports                 clients are served
 7. The admin API and the panel                     available from step 4, so that administrators can watch the start
 
-Steps 2 to 4 are in member_components.py.
+Steps 2 to 4 are in member_components.py. Step 6 sees no state below the previous release's feature level, except in
+its constructors (node/members/level_gate.py).
 """
 
 from __future__ import annotations
 
 from raftmft import __version__
 from raftmft.core.commands import ExpireMember
+from raftmft.core.levels import PREVIOUS_RELEASE
 from raftmft.core.options import GC_AUDIT_KEY
 from raftmft.core.validity import Validity
 from raftmft.features.backup.feature import BackupFeature
@@ -48,6 +50,7 @@ from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.handover import Handover
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.leader import LeaderDuties
+from raftmft.node.members.level_gate import STARTING
 from raftmft.node.members.quorum import QuorumWatch
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.rollover import Rollover
@@ -93,10 +96,12 @@ class Components(MemberComponents):
     def make_services(self, run_name: str, log_fd: int | None) -> None:
         """Creates the remaining components. With the constructor, this would be too long a step of the event loop."""
         self._make_epoch_and_logins()
-        self._make_content_services()
-        self._make_request_handlers()
-        self._make_workers(run_name, log_fd)
-        self._make_duties()
+        self.state.on_installed(self._installed)
+        with self.state.from_level(PREVIOUS_RELEASE):
+            self._make_content_services()
+            self._make_request_handlers()
+            self._make_workers(run_name, log_fd)
+            self._make_duties()
 
     def _make_epoch_and_logins(self) -> None:
         """Creates this member's epoch, through which commands are proposed, and what admits members and users."""
@@ -105,7 +110,6 @@ class Components(MemberComponents):
             self.me,
             lambda: self.state.machine.settings.level,
             lambda: self.state.machine.members.epoch(self.me),
-            lambda: self.duties.level_due(),
         )
         self.state.subscribe(self.epoch.applied, [ExpireMember])
         self.admitting = Admitting(
@@ -309,7 +313,6 @@ class Components(MemberComponents):
         self.evictions = Evictions(self.workers, self.ports.cut)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
-        self.state.on_installed(self._installed)
 
     def _make_duties(self) -> None:
         """Creates the leader's duties, this member's background work, and what the admin API needs."""
@@ -453,8 +456,10 @@ class Components(MemberComponents):
         """Returns why this node is not ready, or None if it serves clients and stores all chunks that it should."""
         if self.stop.is_set():
             return "this node is stopping"
+        if not self.level_gate.is_open:
+            return self.level_gate.reason()
         if not self.serving.is_set():
-            return "this node has not joined its cluster yet"
+            return STARTING
         if not self.view.has_quorum():
             return "no quorum"
         if self.epoch.over.is_set():

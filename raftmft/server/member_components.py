@@ -73,6 +73,7 @@ from raftmft.node.members.health_monitor import HealthMonitor
 from raftmft.node.members.history_guard import HistoryGuard
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.lagging_copies import LaggingCopies
+from raftmft.node.members.level_gate import LevelGate
 from raftmft.node.members.partition_monitor import PartitionMonitor
 from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.spare import SpareUpdater
@@ -219,6 +220,8 @@ class MemberComponents:
             lambda: self.address.is_other_host(),
         )
         self._identity.check_history = self.history.begin_check
+        self.level_gate = LevelGate(self._identity, self.state, self.roster, self.links)
+        self._identity.check_release = self.level_gate.check_release
         self.driver.on_contradicted = self.history.contradicted
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)

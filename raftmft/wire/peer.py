@@ -35,8 +35,12 @@ from raftmft.immutable import immutable
 from raftmft.wire import frames
 from raftmft.wire.frames import MAX_FRAME, FrameError
 
-VERSION = OLDEST = 1
-"""The newest and oldest supported protocol versions. Two members use the newest that both support."""
+VERSION = 2
+OLDEST = 1
+"""The newest and oldest supported protocol versions. Two members use the newest that both support.
+
+Each release has a version of its own, so that a later one can refuse it. All releases up to 0.6.0 share version 1.
+"""
 MAX_HELLO = 16 << 10
 
 # The limits of the chain in an ordinary greeting. A certificate has 500 bytes.

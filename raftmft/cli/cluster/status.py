@@ -175,6 +175,8 @@ def _summary(document: dict[str, Any], width: int | None) -> list[str]:
     # The reasons name each broken rule, with its cause.
     entries = [entry for entry in document.get("attention", []) if entry["kind"] != "broken-rules"]
     verdict = document["verdict"]
+    if (upgrade := document.get("upgrade")) and upgrade["waiting_for"]:
+        verdict = f"not serving, waiting for {', '.join(upgrade['waiting_for'])}"
     if count := len(problems) + len(entries):
         verdict += ", but " if verdict == "ok" else "; "
         verdict += f"{counted(count, 'problem needs', 'problems need')} attention"
@@ -218,7 +220,7 @@ def _details(document: dict[str, Any], width: int | None) -> list[str]:
     members = document["members"]
     prose = [
         _space(document),
-        *backup_lines(document),
+        *([] if document.get("upgrade") else backup_lines(document)),
         *map(_gateway, document.get("gateways", [])),
         *_serving(members),
         *_unwrapped(members),

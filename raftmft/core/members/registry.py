@@ -137,6 +137,12 @@ class Members:
         """Returns the sorted ids of the members that have a listed certificate."""
         return tuple(sorted({*self._certificates.listed().values()}))
 
+    def removal(self, member: str, actor: str) -> MemberRemove | MemberRemoveChecked:
+        """Returns the command that removes a member. From level 15, it does so only if the members are unchanged."""
+        if self._settings.level < RELEASE_0_6:
+            return MemberRemove(member, actor)
+        return MemberRemoveChecked(member, actor, self.certified())
+
     def epoch(self, member: str) -> int:
         """Returns the member's current boot epoch, or 0 if it has never booted or does not exist."""
         row = self._state.db.execute("SELECT epoch FROM members WHERE id = ?", (member,)).fetchone()

@@ -49,6 +49,15 @@ def with_document(operations: Sequence[ApiOperation]) -> list[ApiOperation]:
     return described
 
 
+def empty_value(shape: Any) -> Any:
+    """Returns the emptiest value of a shape: null where that is allowed, and otherwise 0, "", false or []."""
+    if isinstance(shape, dict):
+        return {key: empty_value(inner) for key, inner in shape.items() if not key.endswith("?")}
+    if isinstance(shape, list):
+        return []
+    return shape() if isinstance(shape, type) else None
+
+
 def document(operations: Sequence[ApiOperation]) -> dict[str, Any]:
     """Returns the OpenAPI 3.1 document of `operations`."""
     paths: dict[str, dict[str, Any]] = {}

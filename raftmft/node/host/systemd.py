@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import socket
+from collections.abc import Callable
 
 import trio
 
@@ -35,6 +36,15 @@ async def report_start(serving: trio.Event, listening: trio.Event | None = None)
         await notify_systemd("READY=1\nSTATUS=Waiting for a majority of the members", NOTIFY_LIMIT_S)
         await serving.wait()
     await notify_systemd("READY=1\nSTATUS=Serving", NOTIFY_LIMIT_S)
+
+
+async def report_upgrade(finished: trio.Event, reason: Callable[[], str]) -> None:
+    """Returns when the cluster's upgrade has finished. If that takes long, reports the node as ready meanwhile."""
+    with trio.move_on_after(READY_WITHIN_S):
+        await finished.wait()
+    if not finished.is_set():
+        await notify_systemd(f"READY=1\nSTATUS={reason()}", NOTIFY_LIMIT_S)
+        await finished.wait()
 
 
 async def report_stop(drain_s: float) -> None:

@@ -26,7 +26,6 @@ from raftmft.core import levels
 from raftmft.core.command import TypedCommand, V
 from raftmft.core.commands import Command, Envelope, ExpireMember, Login, MemberBoot
 from raftmft.core.identity.credentials.commands import TotpTry
-from raftmft.core.levels import BASELINE
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import OUT_OF_ORDER, Code, Outcome, Rejection
 from raftmft.errors import FailureCondition, NotApplied, OutcomeUnknown, RaftmftError
@@ -44,7 +43,6 @@ log = logging.getLogger(__name__)
 OPERATION_LIMIT_S = 4.5
 """One deadline across barrier, proposal and retries, within the 5 s of docs/contract.md, promise 7."""
 BOOT_ATTEMPT_S = 5.0
-LEVEL_POLL_S = 0.02
 NOT_JOINED = "this node has not joined its cluster yet; try again in a moment"
 
 
@@ -55,18 +53,14 @@ class Epoch:
         self,
         driver: RaftDriver,
         member: str,
-        level: Callable[[], int] = lambda: BASELINE,
+        level: Callable[[], int] = lambda: levels.PREVIOUS_RELEASE,
         recorded: Callable[[], int] = lambda: 0,
-        level_due: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`level` and `recorded` return the feature level and this member's epoch in the locally applied state.
-        `level_due` returns the level that the leader is about to activate, or 0.
-        """
+        """`level` and `recorded` return the feature level and this member's epoch in the locally applied state."""
         self._driver = driver
         self._member = member
         self._level = level
         self._recorded = recorded
-        self._level_due = level_due
         self._proposer: Proposer | None = None
         self.number = 0
         self.gate = SpaceGate()
@@ -135,23 +129,16 @@ class Epoch:
         Raises NoQuorum if the command was certainly not applied, and OutcomeUnknown if it may have been. A command that
         needs a higher feature level is rejected without being proposed. While the node starts, a command waits for the
         first epoch within its timeout, because the node answers requests and appears alive shortly before it has one.
-        It also waits for a new cluster to reach its feature level, because a cluster that has users before that gets
-        the defaults of an upgraded one.
 
         A Login or TotpTry also waits between two epochs, and is given the number of the epoch that it is proposed in.
         """
         if isinstance(command, Login | TotpTry):
             return await self._execute_login(command, trio.current_time() + timeout_s)
-        if not self.begun.is_set() or self._is_first_raise_due():
+        if not self.begun.is_set():
             with trio.move_on_after(timeout_s) as starting:
                 await self.begun.wait()
-                while self._is_first_raise_due():
-                    await trio.sleep(LEVEL_POLL_S)
             timeout_s = starting.deadline - trio.current_time()
         return await self._propose(command, timeout_s)
-
-    def _is_first_raise_due(self) -> bool:
-        return self._level() == BASELINE and bool(self._level_due())
 
     async def _execute_login(self, command: Login | TotpTry, deadline: float) -> Outcome:
         """Proposes a step of a login under a valid epoch, and again under the next one if that ends meanwhile."""
@@ -230,7 +217,7 @@ class Epoch:
             done(result)
 
         submission = self._proposer.submit(command, timeout_s, ended, after)
-        if position is not None and submission.seq and self._level() >= levels.RELEASE_0_5:
+        if position is not None and submission.seq:
             position.proposed(submission.seq)  # otherwise, the next request waits for the end of this one
         return submission.withdraw
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import trio
@@ -48,8 +48,9 @@ class ReplicatedState:
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        self._subscribers: list[tuple[Subscriber, frozenset[type[Command]] | None]] = []
-        self._on_installed: list[Callable[[], None]] = []
+        self._subscribers: list[tuple[Subscriber, frozenset[type[Command]] | None, int]] = []
+        self._on_installed: list[tuple[Callable[[], None], int]] = []
+        self._lowest_level = 0
         self._feature_errors, self._unreported = trio.open_memory_channel[Exception](1)
 
     @property
@@ -60,16 +61,21 @@ class ReplicatedState:
     def apply_batch(self, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         """Applies committed entries in one transaction."""
         present = {type(entry.envelope.command) for entry in entries}
+        level = self.machine.settings.level
         if FeatureRaise in present:  # Its migration takes longer the larger the state is, and a restart repeats it.
             with HEARTBEAT.from_event_loop(False):
                 outcomes = self.machine.apply_batch(entries)
+            self._report_skipped(above_level=level)
+            level = self.machine.settings.level
         else:
             outcomes = self.machine.apply_batch(entries)
         all_entries, all_outcomes = entries, outcomes
         if self.machine.nested:
             all_entries, all_outcomes = self._with_nested(entries, outcomes)
             present = {type(entry.envelope.command) for entry in all_entries}
-        for subscriber, kinds in self._subscribers:
+        for subscriber, kinds, lowest_level in self._subscribers:
+            if level < lowest_level:
+                continue
             try:
                 if kinds is None:
                     subscriber(entries, outcomes)
@@ -120,15 +126,32 @@ class ReplicatedState:
     def load(self, path: str) -> None:
         """See Machine.load. Afterwards, calls the callbacks that were registered with `on_installed`."""
         self.machine.load(path)
-        for installed in self._on_installed:
-            try:
-                installed()
-            except Exception as error:
-                self._callback_failed(installed, error)
+        self._report_skipped(above_level=-1)
+
+    def _report_skipped(self, above_level: int) -> None:
+        """Calls those callbacks of `on_installed` whose lowest level is above this one, and has been reached."""
+        for installed, lowest_level in self._on_installed:
+            if above_level < lowest_level <= self.machine.settings.level:
+                try:
+                    installed()
+                except Exception as error:
+                    self._callback_failed(installed, error)
+
+    @contextmanager
+    def from_level(self, level: int) -> Iterator[None]:
+        """Withholds the states below a feature level from the callbacks that are registered within the block.
+
+        To them, reaching the level looks like the installation of a snapshot.
+        """
+        self._lowest_level = level
+        try:
+            yield
+        finally:
+            self._lowest_level = 0
 
     def on_installed(self, installed: Callable[[], None]) -> None:
         """Registers a callback for when a snapshot replaces the state. Subscribers never see the skipped entries."""
-        self._on_installed.append(installed)
+        self._on_installed.append((installed, self._lowest_level))
 
     def manifests_since(self, after: int, limit: int) -> list[tuple[int, Manifest]]:
         """See ContentIndex.manifests_since."""
@@ -142,7 +165,7 @@ class ReplicatedState:
         of options, and PlanStep is needed only to follow the plan itself. Without `kinds`, it gets the log's entries
         after every batch on every node, so it must be cheap.
         """
-        self._subscribers.append((subscriber, None if kinds is None else frozenset(kinds)))
+        self._subscribers.append((subscriber, None if kinds is None else frozenset(kinds), self._lowest_level))
 
 
 def open_state(data_dir: DataDir) -> ReplicatedState:

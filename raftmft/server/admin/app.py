@@ -68,9 +68,8 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[ApiOperation], lis
     unreferenced = UnreferencedCounter(me, links, machine, node.storage, node.fetcher.read, node.data_dir.seed)
     guard = ChangeGuard(node.view.facts, node.handover, machine.settings)
     about = NodeApi(node)
-    members = MembersApi(
-        me, state, epoch, node.handover, redundancy, Departure(me, links, node.workers, node.relays.clients), guard
-    )
+    departure = Departure(me, links, node.workers, node.relays.clients)
+    members = MembersApi(me, state, epoch, node.handover, redundancy, departure, guard, node.level_gate.require)
     features = node.features.all()
     operations = [
         *about.operations(),

@@ -20,6 +20,7 @@ from raftmft.node.api.attention import ENTRY
 from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.members.paused import SHAPE as PAUSED
 from raftmft.server.admin.status import status_of
+from raftmft.server.admin.waiting import waiting_status
 from raftmft.server.components import Components
 from raftmft.server.features import FEATURES
 
@@ -54,6 +55,7 @@ STATUS = {
     "can_lose": {"members": int, "disks": int},
     "under_replicated": int,
     "feature_level": int,
+    "upgrade": ({"waiting_for": [str]}, None),
     "voting": {"voters": [str], "non_voters": [str], "quorum": int, "limit": int},
     "under_replicated_note": str,
     "can_lose_note": str,
@@ -157,7 +159,8 @@ class NodeApi:
         return PlainTextResponse(f"{reason or 'serving'}\n", 503 if reason else 200)
 
     async def _get_status(self, _: Call) -> Any:
-        return status_of(self._node)
+        node = self._node
+        return status_of(node) if node.level_gate.is_open else waiting_status(node, STATUS)
 
     async def _get_version(self, _: Call) -> Any:
         return {"version": __version__, "feature_level": levels.CURRENT.newest}

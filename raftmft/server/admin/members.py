@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import asdict, replace
 from typing import Any
 
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.members.registry import MAX_WEIGHT, MODES, STORELESS, UNDRAIN, MemberRow
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
@@ -26,6 +25,8 @@ from raftmft.server.impact.guard import ChangeGuard, enforce
 
 SETTABLE = (*MODES, UNDRAIN)
 MAX_REMOVAL_ATTEMPTS = 3
+_STEPS_OF_REMOVAL = ({"mode": "leaving"}, {"mode": UNDRAIN})
+"""The changes that begin and cancel a removal. Only these are possible while the node waits for its feature level."""
 LEAVING = {
     "mode": str,
     "state": str,
@@ -47,7 +48,9 @@ class MembersApi:
         redundancy: RedundancyCheck,
         departure: Departure,
         guard: ChangeGuard,
+        require_level: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
     ) -> None:
+        self._require_level = require_level
         self._state = state
         self._epoch = epoch
         self._handover = handover
@@ -131,16 +134,13 @@ class MembersApi:
     async def _set(self, call: Call) -> Any:
         if not call.body:
             raise BadRequest("nothing to set; give at least one of mode, weight, zone")
+        if call.body not in _STEPS_OF_REMOVAL:
+            await self._require_level()
         member = await self.named(call)
         mode = call.body.get("mode")
         if call.caller.role != ADMIN:
-            self._check_keeps_copies(member, mode)
+            _check_keeps_copies(member, mode)
         warnings = enforce(await self._judge(member, call.body))
-        if mode == "draining" and member.mode == WITNESS and member.always_stores_drained:
-            mode = None
-            warnings = [
-                f"{member.name} stays in the mode witness until all members are upgraded. It serves no sessions."
-            ]
         copies_before = self._count(self._state.machine.members.list()).kept
         if "zone" in call.body:
             await self._epoch.value(c.MemberZone(member.id, call.body["zone"], actor=call.actor))
@@ -162,29 +162,6 @@ class MembersApi:
         if mode in ("draining", UNDRAIN):
             return verdicts.of_member(self._guard.facts(), changed, is_maintenance=True)
         return await self._guard.member(changed)
-
-    def _check_keeps_copies(self, member: MemberRow, mode: str | None) -> None:
-        """Refuses what only an admin may do. Weights and zones move copies, but do not change their number.
-
-        Modes without storage are refused even while enough other members store: two requests through different nodes
-        could each count on the other's member.
-        """
-        if mode in STORELESS:
-            raise Rejected(
-                Code.PERMISSION,
-                f"the mode {mode} can reduce the copies of all files, so it needs the role "
-                f"admin; for maintenance use raftmft member drain {member.name}",
-            )
-        if mode != UNDRAIN or not (member.is_witness and member.stores):
-            return
-        # Below feature level 15, a witness stores while it is drained, and an admin may have relied on its copies.
-        rows = self._state.machine.members.list()
-        after = self._count([row.with_mode(UNDRAIN) if row.is_witness else row for row in rows])
-        if after.are_too_few:
-            raise Rejected(
-                Code.PERMISSION,
-                f"undraining makes {member.name} a witness again, and then {after.text}; this needs the role admin",
-            )
 
     async def _keep_configured(self, copies_before: int, actor: str) -> None:
         """Turns the default of `replicas` into a set value once a new witness has taken the cluster below it.
@@ -247,14 +224,11 @@ class MembersApi:
         async with self._removing:
             for _ in range(MAX_REMOVAL_ATTEMPTS):
                 member = await self.named(call)
-                members = machine.members.certified()
+                command = machine.members.removal(member.id, call.actor)
                 enforce(await self._guard.removal(member, copies_first=False))
                 if self._guard.facts().leader in (member.id, None):
                     await self._handover.lead(None, other_than=member.id)
                     enforce(await self._guard.removal(member, copies_first=False))  # the transfer may take seconds
-                command = c.MemberRemove(member.id, call.actor)
-                if machine.settings.level >= RELEASE_0_6:
-                    command = c.MemberRemoveChecked(member.id, call.actor, members)
                 if not (await self._epoch.value(command)).get("outdated"):
                     return {}
         raise Rejected(Code.CONFLICT, "other members are being added or removed; try again in a moment")
@@ -263,6 +237,20 @@ class MembersApi:
         """Returns the member that the request's path names. Raises Rejected if there is none."""
         await self._epoch.barrier()
         return select_members(self._state.machine.members.list(), call.path["name"])[0]
+
+
+def _check_keeps_copies(member: MemberRow, mode: str | None) -> None:
+    """Refuses what only an admin may do. Weights and zones move copies, but do not change their number.
+
+    Modes without storage are refused even while enough other members store: two requests through different nodes could
+    each count on the other's member.
+    """
+    if mode in STORELESS:
+        raise Rejected(
+            Code.PERMISSION,
+            f"the mode {mode} can reduce the copies of all files, so it needs the role "
+            f"admin; for maintenance use raftmft member drain {member.name}",
+        )
 
 
 def select_members(members: Iterable[MemberRow], name: str | None) -> list[MemberRow]:

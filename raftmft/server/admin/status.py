@@ -32,6 +32,7 @@ def status_of(node: Components) -> dict[str, Any]:
         "outdated_workers": node.worker_settings.outdated(),
         "paused": describe_pause(machine),
         "partial_bytes": machine.catalog.total_partial_bytes(),
+        "upgrade": None,
     }
     for feature in features:
         feature.extend_status(status, now)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import trio
+from starlette.requests import HTTPConnection
 from starlette.responses import JSONResponse
 
 from raftmft.cluster.wrapping import read_key_file
@@ -13,12 +14,13 @@ from raftmft.core.options import NOTICE_KEY
 from raftmft.node.api import server
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.guard import Guard
-from raftmft.node.api.operations import ANYBODY, MANAGER, ApiOperation, Call, build
+from raftmft.node.api.operations import ANYBODY, MANAGER, ApiOperation, Call, Caller, build
 from raftmft.node.api.tokens import Tokens
 from raftmft.node.auth.sign_in_attempts import SignInAttempts
 from raftmft.node.egress.proxies import optional_proxy
 from raftmft.node.members.faults import Faults
 from raftmft.server.admin.app import admin_api
+from raftmft.server.admin.waiting import gated
 from raftmft.server.components import Components
 from raftmft.server.panel import pages
 from raftmft.server.panel.downloads import Downloads
@@ -96,13 +98,19 @@ class AdminPort:
     async def run(self) -> None:
         """Serves the Unix socket and the TCP port until cancelled."""
         # Compiling the routes and reading the panel's files takes too long for the event loop.
-        app = await trio.to_thread.run_sync(lambda: build(self._operations, [*self._open_routes, *pages.open_routes()]))
-        guarded = Guard(app, self._tokens.authenticate, self._tickets.recognise)
+        routed = await trio.to_thread.run_sync(
+            lambda: build(self._operations, [*self._open_routes, *pages.open_routes()])
+        )
+        app = gated(routed, self._node.level_gate)
+        guarded = Guard(app, self._tokens.authenticate, self._recognise)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.run, Guard(app, None), self._node.listeners.admin_unix)
             nursery.start_soon(server.run, guarded, self._node.listeners.admin, self._node.admin_tls)
             nursery.start_soon(self._node.admin_tls.run)
             nursery.start_soon(self._history.run)
+
+    async def _recognise(self, request: HTTPConnection) -> Caller | None:
+        return await self._tickets.recognise(request) if self._node.level_gate.is_open else None
 
     async def _me(self, call: Call) -> Any:
         node = self._node

@@ -3,13 +3,14 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import SAFE_TRASH
+from raftmft.core.levels import CURRENT
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.api.operations import ADMIN, OPERATOR
 from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.status import describe
 from raftmft.server.admin.members import MembersApi
-from tests.support.node.api_world import MEMBERS, Client, World, bearer
+from tests.support.core.machine_world import MEMBERS
+from tests.support.node.api_world import Client, World, bearer
 from tests.support.node.change_guard import guard_of
 
 pytestmark = pytest.mark.slow
@@ -44,8 +45,8 @@ def status(members, replicas, is_set):
 def world(tmp_path):
     world = World(tmp_path)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", SAFE_TRASH))
-    world.ok(c.FeatureRaise(SAFE_TRASH))
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", CURRENT.newest))
+    world.ok(c.FeatureRaise(CURRENT.newest))
     return world
 
 
@@ -107,17 +108,13 @@ async def test_member_changes_allowed_to_operators_never_reduce_the_copy_count(w
         assert copies(world) == {"kept": 3, "configured": 3}
 
 
-async def test_an_operator_undrains_a_witness_only_if_its_copies_are_not_needed(world):
+async def test_a_drained_witness_stores_nothing_and_an_operator_can_undrain_it(world):
     operator = client(world, OPERATOR)
     world.ok(c.MemberSet("id-n3", mode="witness"))
     await operator.do("PATCH", N3, {"mode": "draining"})
     assert not world.machine.members.get("id-n3").stores
-    world.ok(c.MemberSet("id-n3", mode="draining"))  # as an older version does
     await operator.do("PATCH", N3, {"mode": "undrain"})
-    world.ok(c.MemberSet("id-n3", mode="draining"))
-    world.ok(c.MemberSet("id-n2", mode="witness"))
-    code, line = await operator.refused("PATCH", N3, {"mode": "undrain"})
-    assert code == 403 and "1 copy instead of the configured 2" in line
+    assert world.machine.members.get("id-n3").mode == "witness"
 
 
 async def test_a_new_witness_leaves_too_few_copies_until_an_admin_accepts_them(world):

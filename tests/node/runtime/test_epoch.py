@@ -103,6 +103,7 @@ async def test_a_node_is_not_ready_between_two_epochs() -> None:
     node = SimpleNamespace(
         epoch=epoch,
         stop=trio.Event(),
+        level_gate=SimpleNamespace(is_open=True),
         serving=epoch.begun,
         _was_ready=True,
         measured=LoadReport(),

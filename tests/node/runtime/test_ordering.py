@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import CURRENT
 from raftmft.core.outcome import Code
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.ordering import RequestOrder
@@ -23,11 +23,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 class Node:
     """A real epoch and state machine. The test decides when each proposal is applied."""
 
-    async def start(self, level: int = RELEASE_0_5) -> Node:
+    async def start(self) -> Node:
         self.world, self.order, self.proposals, self.results = World(":memory:"), RequestOrder(), [], {}
-        self.world.rise(level)
+        self.world.rise(CURRENT.newest)
         self.world.user()
-        self.epoch = Epoch(self, "id-n1", lambda: level)
+        self.epoch = Epoch(self, "id-n1", lambda: CURRENT.newest)
         await self.epoch.begin()
         self.session = self.world.login()
         return self
@@ -76,15 +76,6 @@ async def test_a_change_is_applied_only_after_the_final_result_of_its_predecesso
     assert node.world.replayed().digest() == node.world.machine.digest()
 
 
-async def test_below_level_14_changes_are_proposed_one_at_a_time_in_the_old_format():
-    node = await Node().start(RELEASE_0_4)
-    node.mkdir(1, "a")
-    node.mkdir(2, "a/b")
-    assert len(node.proposals) == 1
-    node.apply(0, 1)
-    assert node.results == {1: None, 2: None} and not any(sent.after for sent, _ in node.proposals)
-
-
 async def test_a_change_may_arrive_between_the_outcome_and_the_reply_of_its_predecessor():
     node = await Node().start()
     node.mkdir(1, "a", lambda _: None)
@@ -101,8 +92,10 @@ async def test_a_change_that_arrives_before_its_predecessor_is_not_proposed():
 
 
 async def test_a_failure_propagates_through_a_long_queue_of_dependent_changes():
-    node = await Node().start(RELEASE_0_4)
-    for number in range(1, 501):
-        node.mkdir(number, "a" * 300)
-    node.apply(0)
-    assert len(node.results) == 500 and len(node.proposals) == 1
+    node = await Node().start()
+    first = []
+    node.order.add(1, 0, first.append)
+    for number in range(2, 502):
+        node.mkdir(number, "a")
+    first[0].ended(LookupError())
+    assert list(node.results.values()) == [Code.OUT_OF_ORDER] * 500

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.core.commands import BanRemove, Command, Envelope, Mkdir, NoOp
+from raftmft.core.commands import BanRemove, Command, Envelope, FeatureRaise, MemberBoot, Mkdir, NoOp
 from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.commands import decode_outcome, encode_outcome
+from tests.support.core.machine_world import MEMBERS, World
 
 
 def test_a_subscriber_gets_the_entries_of_its_types_with_their_outcomes(tmp_path: Path) -> None:
@@ -54,3 +55,19 @@ async def test_only_the_callback_of_a_feature_may_fail_without_stopping_the_node
     assert len(later) == 2
     with pytest.raises(KeyError):
         await state.raise_feature_errors()
+
+
+def test_a_callback_with_a_lowest_level_sees_the_raise_to_it_as_an_installed_snapshot() -> None:
+    world = World(":memory:")
+    for member in MEMBERS:
+        world.ok(MemberBoot(member.id, b"nonce", "1", 3))
+    state = ReplicatedState(world.machine)
+    calls: list[object] = []
+    state.on_installed(lambda: calls.append("installed at any level"))
+    with state.from_level(2):
+        state.subscribe(lambda entries, _: calls.extend(entry.envelope.command for entry in entries))
+        state.on_installed(lambda: calls.append("installed"))
+
+    for command in (BanRemove("10.0.0.0/8"), FeatureRaise(2), NoOp(), FeatureRaise(3)):
+        state.apply_batch([CommittedEntry(state.applied + 1, 0, Envelope(command))])
+    assert calls == ["installed", FeatureRaise(2), NoOp(), FeatureRaise(3)]

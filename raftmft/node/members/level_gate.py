@@ -1,0 +1,97 @@
+"""Keeps a node from serving while its state is below the previous release's feature level.
+
+Only `core` knows the lower levels. A state passes through them in a new cluster, on a member that replays the log from
+its beginning, after a restore, and when all hosts of an older cluster were upgraded at once. In the last case, the
+level rises only when every member has started again or has been removed. Until then, a node runs only Raft, membership,
+`status` and `member remove`.
+
+Such a state is also the only one that can list a member which still runs an older release. That member gets no link.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import trio
+
+from raftmft import __version__
+from raftmft.cluster.hello import LocalIdentity, PeerRefused, PeerUnreachable, inquire
+from raftmft.cluster.links import PeerLinks
+from raftmft.core.commands import FeatureRaise
+from raftmft.core.levels import PREVIOUS_RELEASE, PREVIOUS_VERSION
+from raftmft.errors import NotApplied
+from raftmft.node.members.roster import Roster
+from raftmft.node.runtime.epoch import OPERATION_LIMIT_S
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.wire.peer import RecoveryNote
+
+STARTING = "this node has not joined its cluster yet"
+
+
+class LevelGate:
+    """`opened` is set once the state has the previous release's level. The level never falls, so it stays set."""
+
+    def __init__(self, me: LocalIdentity, state: ReplicatedState, roster: Roster, links: PeerLinks) -> None:
+        self._me = me
+        self._machine = state.machine
+        self._roster = roster
+        self._links = links
+        self._refused: set[str] = set()
+        self.opened = trio.Event()
+        self._check_level()
+        state.subscribe(self._check_level, [FeatureRaise])
+        state.on_installed(self._check_level)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the node may run more than Raft and membership."""
+        return self.opened.is_set()
+
+    async def require(self) -> None:
+        """Waits briefly for the level, which a new cluster reaches at once. Raises NotApplied with the reason."""
+        with trio.move_on_after(OPERATION_LIMIT_S):
+            await self.opened.wait()
+        if not self.is_open:
+            raise NotApplied(self.reason())
+
+    def awaited(self) -> list[str]:
+        """Returns the names of the members that hold the level back. A linked one is about to report its level."""
+        present = self._links.connected() | {self._me.member}
+        rows = self._machine.members.list()
+        return sorted(row.name for row in rows if row.supports < PREVIOUS_RELEASE and row.id not in present)
+
+    def reason(self) -> str:
+        """Returns one line that says what this node waits for, and what to do about it."""
+        self._refused -= self._links.connected()
+        if refused := [row.name for row in self._roster.rows() if row.id in self._refused]:
+            return _too_old(refused)
+        if not (names := self.awaited()):
+            return STARTING
+        return (
+            f"the cluster is at feature level {self._machine.settings.level}, and serves no clients until every member "
+            f"has started with {PREVIOUS_VERSION} or later. Waiting for {', '.join(names)}: upgrade and start each, or "
+            f"remove one that will not return (raftmft member remove {names[0]})"
+        )
+
+    async def check_release(self, member: str) -> None:
+        """See hello.ReleaseCheck. 0.6.0 greets like the releases before it, but only it answers an inquiry."""
+        address = self._roster.peer_addresses().get(member)
+        if self.is_open or address is None:
+            return
+        with suppress(PeerUnreachable):  # a one-way firewall proves nothing about the release
+            _, welcome = await inquire(self._me, address, self._me.cluster_id, RecoveryNote())
+            if welcome.recovery is None:
+                self._refused.add(member)
+                raise PeerRefused(_too_old([row.name for row in self._roster.rows() if row.id == member]))
+
+    def _check_level(self, *_: object) -> None:
+        if self._machine.settings.level >= PREVIOUS_RELEASE:
+            self.opened.set()
+
+
+def _too_old(names: list[str]) -> str:
+    return (
+        f"{__version__} cannot run beside a release before {PREVIOUS_VERSION}, which it found on "
+        f"{', '.join(sorted(names))}. Either upgrade every host to {PREVIOUS_VERSION} first, one at a time and without "
+        f"downtime, or stop all hosts, upgrade all to {__version__} and start all (docs/operations/upgrade.md)"
+    )
