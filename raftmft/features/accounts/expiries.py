@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import DIRECTORY, USER, moment_ms
 from raftmft.features.accounts import password_expiry
 from raftmft.node.api.attention import command_for
@@ -92,7 +91,7 @@ def _of_users(view: ConfigView, search: ExpirySearch, user: str) -> Iterator[Exp
             yield Expiry(
                 "certificate", USER, name, f"FTPS client certificate {fingerprint}", moment_ms(until), fix, command
             )
-    for name, end_ms in rows(_INVITATIONS, RELEASE_0_4):
+    for name, end_ms in rows(_INVITATIONS):
         yield Expiry(
             "invitation",
             USER,
