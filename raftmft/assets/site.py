@@ -1,4 +1,4 @@
-"""Turns the source files of a browser application into its page, its bundle, and the stubs for legacy pages."""
+"""Turns the source files of a browser application into its page and its bundle."""
 
 from __future__ import annotations
 
@@ -76,22 +76,13 @@ def build_site(name: str, sources: Mapping[str, bytes], policy: str) -> Site:
 
     Raises ValueError if the modules cannot be linked.
     """
-    startup = {path: content.decode() for path, content in read_sources(STARTUP).items()}
     template = sources["index.html"].decode()
     static = {path: _asset(path, content) for path, content in sources.items() if path.endswith((".svg", ".txt"))}
-    for path, exports in legacy_files(name).items():
-        static[path] = _asset(path, _stub(path, exports, startup).encode(), {"cache-control": "no-store"})
-    script = _bundle(name, template, sources, startup["prepare.js"]).encode()
+    script = _bundle(name, template, sources, (STARTUP / "prepare.js").read_text()).encode()
     vary = {"vary": "accept-encoding"}
     compressed = _asset(BUNDLE, gzip.compress(script, 6, mtime=0), vary | {"content-encoding": "gzip"})
     static[BUNDLE] = _asset(BUNDLE, script, vary, compressed)
-    return Site(_page(template, startup["loader.js"], policy), static)
-
-
-def legacy_files(name: str) -> dict[str, list[str]]:
-    """Returns the scripts and style sheets that legacy pages request, with the names that they import from each."""
-    lines = (STARTUP / f"legacy-{name}.list").read_text().splitlines()
-    return {path: exports for path, *exports in map(str.split, lines) if path != "#"}
+    return Site(_page(template, (STARTUP / "loader.js").read_text(), policy), static)
 
 
 def _page(template: str, loader: str, policy: str) -> Asset:
@@ -118,13 +109,6 @@ def _bundle(name: str, template: str, sources: Mapping[str, bytes], prepare: str
             "}).call(globalThis);\n",
         ]
     )
-
-
-def _stub(path: str, exports: list[str], startup: Mapping[str, str]) -> str:
-    if path.endswith(".css"):
-        return startup["legacy.css"]
-    declaration = f"const none = null;\nexport {{ {', '.join(f'none as {name}' for name in exports)} }};\n"
-    return f"{declaration if exports else ''}{{\n{startup['loader.js']}{startup['legacy.js']}}}\n"
 
 
 def _asset(path: str, body: bytes, headers: Mapping[str, str] | None = None, compressed: Asset | None = None) -> Asset:

@@ -26,17 +26,10 @@ export async function ask(method, path, { query, body, signal } = {}) {
   return value;
 }
 
-/** Returns `{rows, isPaged}`. A member of version 0.4 refuses the parameters, and can return only the whole list. */
+/** Returns `{rows, answer}` for a list whose rows have the key `of`. */
 export async function loadPage(path, of, query, signal) {
-  try {
-    const answer = await ask("GET", path, { query, signal });
-    return { rows: answer[of], answer, isPaged: true };
-  } catch (error) {
-    if (error.status !== 400 || !error.message.startsWith("unknown field") || query.user) throw error;
-    const wanted = (query.contains ?? "").normalize().toLowerCase();
-    const rows = (await ask("GET", path, { signal }))[of];
-    return { rows: rows.filter((row) => (row.name ?? row.path ?? row.network).toLowerCase().includes(wanted)) };
-  }
+  const answer = await ask("GET", path, { query, signal });
+  return { rows: answer[of], answer };
 }
 
 /** The `useLoaded` of shared/requests.js. It reloads with the whole panel, and shows no result during a click. */

@@ -55,7 +55,7 @@ const toneOf = ({ kind }) => KINDS[kind]?.[0] ?? "warn";
 export function problemsOf({ status, blindSince }) {
   if (!status || blindSince) return [];
   return [
-    ...status.attention ?? [], // a node of an earlier version may answer behind a load balancer
+    ...status.attention,
     ...[...backupWarnings(status), ...(status.backups ?? []).map((target) => target.storage_warning)].filter(Boolean)
       .map((warning) => ({ kind: "backups", text: sentence(warning) })),
     ...(status.paused ? [{ kind: "paused", text: WORDS.paused }] : [])];

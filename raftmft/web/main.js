@@ -69,7 +69,7 @@ function Frame({ me, page, query, onOut }) {
   };
   const { above, component } = PAGES[page];
   const { section } = PAGES[above ?? page];
-  const tabs = above ? [] : tabsOf(role, section, live.status);
+  const tabs = above ? [] : tabsOf(role, section);
   const title = above && (query.name ?? query.path?.split("/").at(-1));
   const entry = (name) => html`
     <li>

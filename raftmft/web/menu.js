@@ -41,7 +41,6 @@ export const SECTIONS = {
  *   above     instead of `section`, the list that leads to the page. The header adds `query.name` to the title
  *   role      the lowest role that can use it. Default: viewer
  *   managers  whether managers can use it too
- *   statusKey its tab is hidden if the status lacks this key, because the member's version then lacks its routes
  */
 const COMMON_PAGES = {
   overview: { component: Overview, section: "overview", managers: true },
@@ -113,11 +112,9 @@ export const PAGES = withFeatures(COMMON_PAGES);
 
 export const maySee = (role, name) => (role === MANAGER ? !!PAGES[name].managers : mayDo(role, PAGES[name].role));
 
-const isSupported = ({ statusKey }, status) => !statusKey || !status || statusKey in status;
-
 /** Returns the names of a menu entry's pages that the role can use. */
-export const tabsOf = (role, section, status) => Object.keys(PAGES).filter((name) =>
-  PAGES[name].section === section && maySee(role, name) && isSupported(PAGES[name], status));
+export const tabsOf = (role, section) =>
+  Object.keys(PAGES).filter((name) => PAGES[name].section === section && maySee(role, name));
 
 /** Returns the role's menu entries. The first one has the front page. */
 export const sectionsOf = (role) => Object.keys(SECTIONS).filter((section) => tabsOf(role, section).length);

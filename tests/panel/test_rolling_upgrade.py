@@ -1,9 +1,7 @@
-"""The web client and the panel work while their requests are spread across members of three versions."""
+"""The web client and the panel work while their requests are spread across members of two versions."""
 
 import itertools
-import os
 import re
-import shutil
 import threading
 from contextlib import contextmanager
 
@@ -11,7 +9,6 @@ import pytest
 import trustme
 from playwright.sync_api import expect
 
-from raftmft.assets.site import PACKAGE
 from tests.support.browser.client_steps import button, choose, names, sign_in
 from tests.support.browser.inputs import hits
 from tests.support.browser.people import PASSWORD, PATIENCE_MS, Person
@@ -19,25 +16,13 @@ from tests.support.browser.request_router import request_router
 from tests.support.browser.steps import menu_pages, visit
 from tests.support.clients.https import Session
 from tests.support.cluster import share_links
-from tests.support.cluster.harness import Cluster
-from tests.support.cluster.released import RELEASED_0_4, is_in_history
+from tests.support.cluster.released import RELEASED_0_6, is_in_history
 from tests.support.cluster.upgrades import ReleasedCluster, shared_programs
 
-pytestmark = pytest.mark.skipif(not is_in_history(RELEASED_0_4), reason="the git history is missing")
+pytestmark = pytest.mark.skipif(not is_in_history(RELEASED_0_6), reason="the git history is missing")
 OLD = "n1"
 CURRENT = "n2"
-LATER = "n3"
 BUNDLE = "/static/bundle.js"
-
-
-def write_later_version(folder):
-    """Copies this program, renames an export that nearly every module imports, and marks the styles."""
-    package = shutil.copytree(PACKAGE, folder / "raftmft")
-    for path in package.glob("web*/**/*.js"):
-        if "vendor" not in path.parts:
-            path.write_text(re.sub(r"\bhtml\b", "markup", path.read_text()))
-    with open(package / "web/shared/design.css", "a") as styles:
-        styles.write("body { --version: later; }")
 
 
 def prevent_relaying(data_dir):
@@ -50,16 +35,13 @@ def prevent_relaying(data_dir):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """A cluster of 0.4.0, of which two members have been upgraded."""
+    """A cluster of the previous release, of which one member has been upgraded."""
     cluster = ReleasedCluster(tmp_path_factory.mktemp("versions") / "cluster", {}, shared_programs(tmp_path_factory))
-    write_later_version(later := cluster.folder.with_name("later"))
     try:
-        cluster.start_release(RELEASED_0_4, nodes=3)
-        cluster.kill(CURRENT, LATER)
-        for name in (CURRENT, LATER):
-            prevent_relaying(cluster.folder / name)
+        cluster.start_release(RELEASED_0_6, nodes=2)
+        cluster.kill(CURRENT)
+        prevent_relaying(cluster.folder / CURRENT)
         cluster.start_node(CURRENT)
-        Cluster.start_node(cluster, LATER, cwd=later, env=os.environ | {"PYTHONPATH": str(later)})
         cluster.wait_ready()
         cluster.run(
             "user",
@@ -89,7 +71,7 @@ def routed_tab(browser, cluster, port="https"):
     assert bool(violations) == bool(router.added_headers), violations
 
 
-def only(member, *paths, otherwise=OLD):
+def only(member, *paths, otherwise):
     return lambda path: member if path in paths else otherwise
 
 
@@ -98,65 +80,38 @@ def in_turn(*members):
     return lambda _: next(turns)
 
 
-def shown_version(page):
-    """Waits for the sign-in form, and returns the member whose styles it has."""
+def expect_sign_in_form(page):
     expect(button(page, "Sign in")).to_be_visible()
     expect(page.locator("body")).to_have_css("margin", "0px")
-    linked, bundled, mark = page.evaluate("""[document.styleSheets.length, document.adoptedStyleSheets.length,
-                                              getComputedStyle(document.body).getPropertyValue("--version")]""")
-    assert not (linked and bundled)
-    return OLD if linked else LATER if mark else CURRENT
 
 
 @pytest.mark.parametrize("port", ["https", "admin"])
-def test_a_page_of_0_4_becomes_the_new_version_if_any_script_comes_from_a_new_member(browser, cluster, port):
+@pytest.mark.parametrize("of_page, of_bundle", [(OLD, CURRENT), (CURRENT, OLD)])
+def test_a_page_runs_the_bundle_of_the_other_version(browser, cluster, port, of_page, of_bundle):
     with routed_tab(browser, cluster, port) as (page, router):
-        for script in ("main.js", "shared/preact.js", "shared/vendor/htm.umd.js"):
-            router.choose = only(LATER, f"/static/{script}", BUNDLE)
-            page.goto("/")
-            assert shown_version(page) == LATER, script
-        router.choose = only(OLD, "/", "/static/main.js", otherwise=CURRENT)
+        router.choose = only(of_bundle, BUNDLE, otherwise=of_page)
         page.goto("/")
-        assert shown_version(page) == CURRENT
+        expect_sign_in_form(page)
 
 
 @pytest.mark.parametrize("port", ["https", pytest.param("admin", marks=pytest.mark.soak)])
-def test_a_new_page_runs_the_first_bundle_that_it_gets_and_later_only_revalidates_it(browser, cluster, port):
+def test_the_bundle_is_the_only_script_or_style_sheet_and_is_only_revalidated_later(browser, cluster, port):
     with routed_tab(browser, cluster, port) as (page, router):
-        members = iter([OLD, None, LATER])
-        router.choose = lambda path: next(members) if path == BUNDLE else CURRENT
-        page.goto("/")
-        assert shown_version(page) == LATER
-        for member, status in ((LATER, 200), (CURRENT, 200), (CURRENT, 304)):
-            router.choose = only(member, BUNDLE, otherwise=CURRENT)
+        router.choose = in_turn(CURRENT)
+        for status in (200, 304):
             router.responses.clear()
             page.goto("/")
-            assert shown_version(page) == member
+            expect_sign_in_form(page)
             assert [one for one in router.responses if one[0].endswith((".js", ".css"))] == [(BUNDLE, status)]
 
 
-def test_a_new_page_waits_during_an_outage_and_returns_to_0_4_after_a_rollback(browser, cluster):
+def test_a_page_waits_for_its_bundle_during_an_outage(browser, cluster):
     with routed_tab(browser, cluster) as (page, router):
-        router.choose = only(OLD, "/", "/static/main.js", otherwise=CURRENT)
-        page.goto("/")
-        assert shown_version(page) == CURRENT  # the browser has now seen stubs and a bundle
         router.choose = only(CURRENT, "/", otherwise=None)
         page.goto("/")
         expect(page.get_by_role("status")).to_contain_text("Waiting for the server")
         router.choose = in_turn(OLD)
-        assert shown_version(page) == OLD
-
-
-def test_a_page_of_0_4_recovers_from_a_late_module_and_reports_missing_styles(browser, cluster):
-    with routed_tab(browser, cluster) as (page, router):
-        members = iter([LATER])
-        router.choose = lambda path: next(members, OLD) if path == "/static/account/signin.js" else OLD
-        page.goto("/", wait_until="commit")
-        assert shown_version(page) == OLD
-        router.choose = only(LATER, "/static/client.css")
-        page.goto("/")
-        assert shown_version(page) == OLD
-        assert "Reload this page" in page.evaluate("getComputedStyle(document.body, '::before').content")
+        expect_sign_in_form(page)
 
 
 @pytest.mark.parametrize("first", [OLD, CURRENT])
@@ -167,7 +122,7 @@ def test_share_links_and_invitations_work_with_each_request_at_another_member(br
     cluster.run("user", "add", f"guest-{first}", "--protocols", "https")
     invitation = cluster.run("user", "invite", f"guest-{first}", "--link").stdout.decode().strip()
     with routed_tab(browser, cluster) as (page, router):
-        spread = in_turn(OLD, CURRENT, LATER)
+        spread = in_turn(OLD, CURRENT)
         router.choose = lambda path: first if path in ("/", link) else spread(path)
         page.goto(link)
         expect(page.get_by_role("main")).to_contain_text(f"shared-{first}.txt")
@@ -178,25 +133,25 @@ def test_share_links_and_invitations_work_with_each_request_at_another_member(br
         expect(page.locator(".who")).to_contain_text(f"guest-{first}")
 
 
-@pytest.mark.parametrize("first, storage_page", [(OLD, "could not be loaded"), (CURRENT, "is free for your own files")])
-def test_an_open_tab_keeps_its_upload_through_the_upgrade(browser, cluster, tmp_path, first, storage_page):
+@pytest.mark.parametrize("first, then", [(OLD, CURRENT), (CURRENT, OLD)])
+def test_an_open_tab_keeps_its_upload_through_an_upgrade_or_a_rollback(browser, cluster, tmp_path, first, then):
     (file := tmp_path / f"upload-{first}.bin").write_bytes(bytes(1000))
     may_upload = threading.Event()
 
-    def upgraded(path):
+    def replaced(path):
         if path.startswith("/uploads") or path.endswith(file.name):
             may_upload.wait()
-        return LATER
+        return then
 
     with routed_tab(browser, cluster) as (page, router):
         router.choose = in_turn(first)
         page.goto("/")
         sign_in(page, "bob", PASSWORD)
-        router.choose = upgraded
+        router.choose = replaced
         try:
             choose(page, file)
             page.get_by_role("link", name="Storage").click()
-            expect(page.get_by_role("main")).to_contain_text(storage_page)
+            expect(page.get_by_role("main")).to_contain_text("is free for your own files")
         finally:
             may_upload.set()
         page.get_by_role("navigation", name="Main").get_by_role("link", name="Files").click()
@@ -220,14 +175,15 @@ def check_unknown_route_and_missing_keys(page, route, open_page, leave_page):
     expect(page.locator("main :is([role=alert], [aria-busy])")).to_have_count(0)
 
 
-def test_the_new_client_works_with_the_api_of_0_4_and_explains_what_a_member_lacks(browser, cluster):
+@pytest.mark.parametrize("of_page, of_api", [(CURRENT, OLD), (OLD, CURRENT)])
+def test_the_web_client_works_with_the_api_of_the_other_version(browser, cluster, of_page, of_api):
     def show(name):
         page.get_by_role("navigation", name="Main").get_by_role("link", name=name).click()
         expect(page).to_have_title(re.compile(name))
         expect(page.locator("[aria-busy=true]")).to_have_count(0)
 
     with routed_tab(browser, cluster) as (page, router):
-        router.choose = only(CURRENT, "/", BUNDLE)
+        router.choose = only(of_page, "/", BUNDLE, otherwise=of_api)
         page.goto("/")
         sign_in(page, "bob", PASSWORD)
         for name in page.get_by_role("navigation", name="Main").get_by_role("link").all_inner_texts():
@@ -238,43 +194,20 @@ def test_the_new_client_works_with_the_api_of_0_4_and_explains_what_a_member_lac
         )
 
 
-def test_files_are_sent_from_a_folder_only_if_a_member_confirms_that_it_is_not_shared(browser, cluster, tmp_path):
-    (tmp_path / "offer.txt").write_text("offer")
-    with routed_tab(browser, cluster) as (page, router):
-        router.choose = only(CURRENT, "/", BUNDLE)
-        page.goto("/#/send")
-        sign_in(page, "bob", PASSWORD)
-        expect(page.get_by_text("other people may be able to read")).to_be_visible()
-        router.choose = lambda _: CURRENT
-        page.goto("/#/storage")
-        expect(page.get_by_text("is free for your own files")).to_be_visible()
-        expect(page.get_by_role("alert")).to_have_count(0)
-        page.goto("/#/send")
-        expect(page.get_by_text("stored in your folder “Sent”")).to_be_visible()
-        choose(page, tmp_path, label="Choose folder")
-        button(page, "Create link").click()
-        expect(page.get_by_role("dialog")).to_contain_text("Your link is ready")
-
-
-def test_the_new_panel_works_with_the_api_of_0_4_and_explains_what_a_member_lacks(browser, cluster):
-    with Session(cluster, OLD) as owner:
+@pytest.mark.parametrize("of_page, of_api", [(CURRENT, OLD), (OLD, CURRENT)])
+def test_the_panel_works_with_the_api_of_the_other_version(browser, cluster, of_page, of_api):
+    with Session(cluster, OLD, ("bob", PASSWORD)) as owner:
         _, link = share_links.create(owner, "/")
     with routed_tab(browser, cluster, "admin") as (page, router):
         Person(cluster).enrolled().sit_down(page)
-        router.choose = only(CURRENT, "/", BUNDLE)
+        router.choose = only(of_page, "/", BUNDLE, otherwise=of_api)
         visit(page, "cluster")
-        expect(page.locator("#verdict")).not_to_be_empty()  # the status tells which tabs the member supports
-        menu = menu_pages(page)
-        assert not {"as2", "as2-messages"} & set(menu)
-        menu += ["as2", "as2-messages"]
-        for place in [*menu, "user?name=bob", f"member?name={LATER}", f"link?id={link}", "reports?user=bob"]:
+        for place in [*menu_pages(page), "user?name=bob", f"member?name={OLD}", f"link?id={link}", "reports?user=bob"]:
             visit(page, place)
             assert not page.locator(".boundary").count(), place
-            is_new = place in ("defaults", "expiring", "refusals")  # 0.4.0 has no routes for these pages
-            assert is_new or not page.get_by_text("does not support").count(), place
+            assert not page.get_by_text("does not support").count(), place
             assert not page.get_by_text("unknown field").count(), place
         expect(hits(page, "bo").first).to_contain_text("bob")
-        expect(page.locator(".search")).to_contain_text("Until this member is upgraded")
         page.keyboard.press("Escape")
         check_unknown_route_and_missing_keys(
             page, "**/api/v1/bans*", lambda: visit(page, "bans"), lambda: visit(page, "documents")
@@ -286,7 +219,7 @@ def test_a_proxy_may_add_a_policy_that_forbids_all_inline_scripts(browser, clust
         router.choose = in_turn(CURRENT)
         router.added_headers = {"content-security-policy": "default-src 'self'"}
         page.goto("/")
-        assert shown_version(page) == CURRENT
+        expect_sign_in_form(page)
 
 
 def test_a_bundle_that_cannot_start_leaves_a_notice(browser, cluster):

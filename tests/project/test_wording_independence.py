@@ -34,14 +34,12 @@ ALLOWED = {
 """The modules that may match a text, and what they match."""
 COPIES_IN_SCRIPTS = [
     ("web/api.js", "there is no route ", "errors.py"),
-    ("web/api.js", "unknown field", "node/config/common/model.py"),
     ("web/options/values.js", "on or off", "core/option_types.py"),
     ("web/options/control.js", "or none", "core/options.py"),
     ("web/pages/cluster.js", "UDP", "node/members/status.py"),
     ("web/pages/audit.js", "still held", "core/audit/kinds.py"),
     ("web/pages/audit.js", "not inspected", "core/audit/kinds.py"),
     ("web/pages/audit.js", "put off", "core/retention/expiry.py"),
-    ("web_client/links/draft.js", "is still being inspected", "core/links/drafts.py"),
 ]
 """A browser cannot import a constant, and the API's responses have no other field for these."""
 

@@ -52,7 +52,6 @@ export const rangeLinks = () => html`
 /** The three charts of a result of `useActivity`. */
 export function ActivityCharts({ state: { time, error, value }, user }) {
   if (!time) return html`<p class="empty activity" aria-busy="true">${T.loading}</p>`;
-  if (error?.message === T.unknownRoute) return html`<p class="notice">${WORDS.needsUpgrade}</p>`;
   if (error) return errorNotice(error.message);
   return html`
     ${completeness(value)}

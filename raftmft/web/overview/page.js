@@ -48,7 +48,7 @@ function OfCluster({ partners, shown, range }) {
   useEffect(() => reload, [range]); // another range renews the time of the last update
   return html`
     ${!time && html`<span aria-busy="true" />`}
-    ${error && !shown && error.message !== T.unknownRoute && errorNotice(error.message)}
+    ${error && !shown && errorNotice(error.message)}
     <div class="cards">
       ${value && [due(value.due, value.time), waiting(value.waiting, Date.parse(value.time))]}
       ${partners}

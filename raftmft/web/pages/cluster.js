@@ -29,7 +29,7 @@ export function Cluster() {
   const { status } = live;
   const { verdict, title, tone } = healthOf(live);
   const isServing = verdict === "ok" || verdict === "degraded";
-  const hasNonVoters = status.voting?.non_voters.length > 0;
+  const hasNonVoters = status.voting.non_voters.length > 0;
   const lines = live.blindSince ? [] : advice(live);
   const newest = Math.max(...status.members.map((member) => member.applied_index));
   const known = (show) => (value, member) => (isKnown(live, member) ? show(value, member) : T.unknown);
@@ -101,7 +101,7 @@ function roundTrip(seconds) {
 function advice(live) {
   const { status } = live;
   const members = membersOf(live);
-  const impaired = (status.member_problems ?? []).map(sentence)
+  const impaired = status.member_problems.map(sentence)
     .concat(members.filter(isImpaired).map(T.advice.impaired));
   if (status.verdict === "no-quorum") {
     const silent = members.filter(({ state }) => state !== "alive").map(({ name }) => name);

@@ -9,7 +9,6 @@ import { badge, buttons, emptyState, href, List, text, when } from "../widgets.j
 const SORTS = { path: "path", version: "version", size: "size", deleted: "since", kept_since: "since" };
 const recallOf = ({ removed_by: by, reason }) =>
   by && html`<small class="recalled">${text(T.recalls.hidden(by, reason))}</small>`;
-/** An older node omits the key, and cannot hide anything. */
 const actionsOf = (row) => ["fileRestore", row.removed_by === null && "versionHide"];
 
 /** Says whether the policy of the path's tree keeps anything (`term`), and offers to change the policy if not. */

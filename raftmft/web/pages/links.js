@@ -43,8 +43,7 @@ function History({ user, search, before }) {
     ${pager("before", next)}`} />`;
 }
 
-/** A member of release 0.4.0 returns neither files nor uses. */
-const part = (label, rows, columns) => rows && html`
+const part = (label, rows, columns) => html`
   ${section(label)}
   ${rows.length ? html`<${Table} label=${label} rows=${rows} sort=${false} filter=${false} columns=${columns} />`
     : html`<p>${T.links.unused}</p>`}`;

@@ -80,8 +80,8 @@ export const REFUSAL_COLUMNS = {
   refusal_count: (_, { count }) => count,
 };
 
-function RecentRefusals({ user, refusals, refusals_recorded }) {
-  if (!refusals.length) return html`<p class="note">${refusals_recorded ? WORDS.none : WORDS.notRecorded}</p>`;
+function RecentRefusals({ user, refusals }) {
+  if (!refusals.length) return html`<p class="note">${WORDS.none}</p>`;
   const older = refusals.length - FIRST_REFUSALS;
   return html`
     <h3>${T.pages.refusals}</h3>
@@ -90,11 +90,8 @@ function RecentRefusals({ user, refusals, refusals_recorded }) {
     ${older > 0 && html`<p>${link(WORDS.older(older), "refusals", { user })}</p>`}`;
 }
 
-/** The part of a user's page about logins. `user` is the user's JSON, which shows whether the node has the check. */
-export const LoginCheck = ({ user }) =>
-  "login_problem" in user && html`<${Check} key=${user.name} name=${user.name} />`;
-
-function Check({ name }) {
+/** The part of a user's page about logins. */
+export function LoginCheck({ name }) {
   const [address, setAddress] = useState();
   const { value, error, time: loaded } = useAnswer(`/users/${encodeURIComponent(name)}/login-check`, { address });
   const submit = (event) => {
@@ -125,8 +122,6 @@ export function Refusals({ query: { user } }) {
     <${PagedTable} label=${T.pages.refusals} rows=${refusals} empty=${emptyState(WORDS.none)} filter=${false}
       columns=${{ user: (name) => link(name, "user", { name }), ...REFUSAL_COLUMNS }} />
     ${more && html`<p class="note">${WORDS.more}</p>`}`;
-  const isUpgrading = state.error?.status === 409 || state.error?.message === T.unknownRoute;
-  if (isUpgrading) return html`<p class="notice">${WORDS.notRecorded}</p>`;
   return html`
     <${Filter}><${Input} name="user" hint=${null} value=${user} /><//>
     <${Loaded} state=${state} show=${show} words=${user ? `user refusals ${quoted(user)}` : "user refusals"} />`;

@@ -29,7 +29,7 @@ export function LongList({ list, words, current = (row) => row, above, ...table 
   const { query: { contains, user, sort, offset }, sorts, prefix } = list;
   const { page, query } = place();
   const first = `${prefix}first`;
-  const isLong = list.value?.isPaged && (list.value.rows.length > PAGE_ROWS || !!offset);
+  const isLong = !!list.value && (list.value.rows.length > PAGE_ROWS || !!offset);
   const isSearchedByNode = isLong || !!contains;
   const onSort = (order) => (location.hash = href(page, { ...query, [`${prefix}sort`]: order, [first]: null }));
   const show = ({ rows: loaded }) => {

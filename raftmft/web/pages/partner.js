@@ -14,11 +14,11 @@ const MAX_ROWS = 5;
 /** The lists of the overview, which are named like their pages, and the page of one item. */
 const KINDS = { rules: "rule", jobs: "job", expectations: "expectation" };
 
-/** Shows a failure, unless the role or a member of an earlier version does not have the route. */
+/** Shows a failure, unless the role may not use the route. */
 function Part({ state: { time, error, value }, show }) {
   if (!time) return html`<span aria-busy="true" />`;
   if (!error) return show(value);
-  return error.status === 403 || error.message === T.unknownRoute ? null : errorNotice(error.message);
+  return error.status === 403 ? null : errorNotice(error.message);
 }
 
 export const UserProblems = ({ overview }) => html`

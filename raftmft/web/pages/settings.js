@@ -12,7 +12,6 @@ const shortened = (fingerprint) => html`<span title=${fingerprint}>${code(`${fin
 
 function AcceptedCertificates() {
   const state = useAnswer("/ftp/client-certs");
-  if (state.error?.status === 404) return null; // a member of the previous release
   const show = ({ certificates }) => html`
     <${PagedTable} label=${T.clientCerts.title} rows=${certificates} empty=${emptyState(...T.clientCerts.none)}
       by="certificate" columns=${{

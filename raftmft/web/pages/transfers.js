@@ -56,10 +56,9 @@ export const completeness = ({ indexing, indexed_since: since, warnings, removed
 export const otherHolders = (page, query) => html`
   <p class="notice">${WORDS.otherHolders} ${link(WORDS.anyHolder, page, { ...query, before: null, any_holder: 1 })}</p>`;
 
-/** Today's name of a transfer's user, or null if the user was removed. Older nodes send only the recorded name. */
-const accountOf = ({ user, account = user }) => account;
-const userOf = (one, show = text) => (accountOf(one) ? html`
-  ${show(accountOf(one))}${accountOf(one) !== one.user && html` (${text(WORDS.formerly(one.user))})`}` : one.user);
+/** `account` is today's name of a transfer's user, or null if the user was removed. */
+const userOf = (one, show = text) => (one.account ? html`
+  ${show(one.account)}${one.account !== one.user && html` (${text(WORDS.formerly(one.user))})`}` : one.user);
 
 const reasonOf = ({ reason, detail, times }) => (reason || detail) && html`
   ${reason && html`<strong>${text(reason)}</strong>`}${times > 1 && ` (${WORDS.times(times)})`}${
@@ -136,7 +135,7 @@ export function Transfer({ query: { id = "?", only: name } }) {
   const state = useLoaded(`transfer ${id} ${name}`, () => loadTransfer(id, name));
   useFollowing(state, state.value && isInProgress(state.value));
   const show = (one) => {
-    const ofUser = accountOf(one) ? { user: accountOf(one) } : { user: one.user, any_holder: one.user && 1 };
+    const ofUser = one.account ? { user: one.account } : { user: one.user, any_holder: one.user && 1 };
     const values = {
       time: when(one.time), visitor: one.link && T.links.visitor(one.visitor_email, one.visitor_name),
       [one.link ? "link_owner" : "user"]: userOf(one, (name) => link(name, "user", { name })), path: one.path,

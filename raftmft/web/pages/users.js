@@ -90,7 +90,7 @@ export function User({ query: { name = "?", at } }) {
     return html`
       <${UserProblems} overview=${overview} />
       <${ExpiringOf} user=${name} />
-      <${LoginCheck} user=${user} />
+      <${LoginCheck} key=${user.name} name=${user.name} />
       ${section(T.partner.account)}
       ${facts({ ...(user.display_name && { display_name: user.display_name }), ...(user.email && { email: user.email }),
         ...(user.former_names?.length > 0 && { former_names: user.former_names.join(", ") }),

@@ -69,16 +69,6 @@ function resultOf({ kind, name, aliases = [], former_name: former = "" }) {
   return { kind, label: name, aliases: [...aliases, former], detail, target: href(kind, { name }) };
 }
 
-async function fromNode(text) {
-  try {
-    return await ask("GET", "/panel/search", { query: { text } });
-  } catch (error) {
-    if (error.status !== 404) throw error;
-    const { users } = await ask("GET", "/users", { query: { contains: text, limit: MAX_OF_KIND } });
-    return { hits: users.map(({ name }) => ({ kind: "user", name })), note: WORDS.earlierVersion };
-  }
-}
-
 /** Returns `{results, note}`. The note says why results may be missing. Pages are found even if the node fails. */
 export async function find(text, role) {
   let failure;
@@ -86,7 +76,8 @@ export async function find(text, role) {
     failure = WORDS.failed(error.message);
     return value;
   };
-  const [answer, settings] = await Promise.all([fromNode(text).catch(orElse({})), options(role).catch(orElse([]))]);
+  const fromNode = ask("GET", "/panel/search", { query: { text } }).catch(orElse({}));
+  const [answer, settings] = await Promise.all([fromNode, options(role).catch(orElse([]))]);
   const local = [pages(role), actions(role), settings]
     .map((all) => ranked(all.filter((one) => distance(one, text) < Infinity), text));
   const hits = (answer.hits ?? []).filter(({ kind }) => kind in KINDS).map(resultOf);
@@ -94,5 +85,5 @@ export async function find(text, role) {
   const hasMore = answer.more || local.some((all) => all.length > MAX_OF_KIND);
   const notes = [!results.length && WORDS.nothing, hasMore && WORDS.more, answer.skips_files && WORDS.skipsFiles];
   const history = { kind: "history", label: WORDS.inHistory(text), target: href("transfers", { name: text }) };
-  return { results: [...results, history], note: failure ?? answer.note ?? notes.filter(Boolean).join(" ") };
+  return { results: [...results, history], note: failure ?? notes.filter(Boolean).join(" ") };
 }

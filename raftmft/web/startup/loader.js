@@ -3,7 +3,6 @@
 async function loadBundle() {
   const PAUSE_STEP_MS = 200;
   const MAX_PAUSE_MS = 5000;
-  const ATTEMPTS_BEFORE_RELOAD = 5;
   const url = "/static/bundle.js";
   const notice = document.getElementById("loading");
   Object.assign(notice.style, { margin: "30vh 1rem 0", font: "1rem system-ui, sans-serif", textAlign: "center" });
@@ -19,11 +18,6 @@ async function loadBundle() {
       }
     }
     if (attempt > 1) notice.textContent = "Waiting for the server. This page will continue automatically.";
-    // After a rollback, no member may have a bundle. A reload during an outage would end on the browser's error page.
-    if (attempt >= ATTEMPTS_BEFORE_RELOAD) {
-      const response = await fetch(url, { method: "HEAD" }).catch(() => null);
-      if (response?.status === 404) location.reload();
-    }
     await new Promise((resolve) => setTimeout(resolve, Math.min(attempt * PAUSE_STEP_MS, MAX_PAUSE_MS)));
   }
 }

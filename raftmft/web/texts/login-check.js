@@ -15,7 +15,6 @@ export const LOGIN_CHECK = {
     change: (label) => `Change: ${label}`,
     older: (count) => `Older refused logins (${count})`,
     none: "No login was refused in the last 7 days.",
-    notRecorded: "Until all members are upgraded, refused logins are only in the audit log.",
     more: "Only the latest entries are shown. Search for a user to see older ones.",
     banned: ({ network, has_logged_in }) => `${network} is banned. ${has_logged_in
       ? "The user has logged in from there."

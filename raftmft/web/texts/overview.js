@@ -22,7 +22,6 @@ export const OVERVIEW = {
       failed: "failed", undelivered: "not delivered",
     },
     ofUser: "Activity",
-    needsUpgrade: "The member that answered runs an older version, which lacks these figures. Upgrade it.",
   },
   overview: {
     due: "Expected today", noneDue: "No files are expected today.",

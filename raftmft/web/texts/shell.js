@@ -21,7 +21,6 @@ export const SHELL = {
     formerly: (name) => `formerly ${name}`, inHistory: (text) => `Search all transfers for “${text}”`,
     searching: "Searching…", nothing: "Nothing was found.", more: "There are more matches. Keep typing to narrow them.",
     skipsFiles: "Not all files were searched. Enter a full path, such as /USER/in/a.csv, or search all transfers.",
-    earlierVersion: "Until this member is upgraded, only users, settings and pages are searched.",
     failed: (reason) => `The results are incomplete: ${reason}`,
     /** Further words by which a page is found. */
     terms: {

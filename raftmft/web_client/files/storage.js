@@ -1,6 +1,6 @@
 // The Storage page: the free space, and the unfinished uploads that use the quota without appearing in any folder.
 
-import { api, useAnswer } from "../api.js";
+import { api } from "../api.js";
 import { FormDialog } from "../dialog.js";
 import { Leftovers } from "../links/page.js";
 import { withoutStorage } from "../paths.js";
@@ -39,7 +39,6 @@ function Row({ item, onDiscard }) {
 
 export function StoragePage({ me }) {
   const { value, error, reload } = useLoaded("storage", load);
-  const hasPrivateStorage = useAnswer("/api/links").value?.can_send_privately;
   const [asked, setAsked] = useState();
   const ask = (what, items) => setAsked({ what, items });
   const interrupted = value?.items.filter(({ state }) => state === "interrupted") ?? [];
@@ -72,7 +71,7 @@ export function StoragePage({ me }) {
   const page = () => html`
     <p class="intro">
       ${size(value.free)} of ${size(value.total)} is free for your own files. Unfinished uploads use space too,
-      ${hasPrivateStorage && me.links?.length > 0
+      ${me.links?.length > 0
         && html` as do the files of your <a href="#/links">links</a>,`}
       ${" although they do not appear in any folder."}
     </p>
@@ -80,7 +79,7 @@ export function StoragePage({ me }) {
   return html`
     <h1 tabindex="-1">Storage</h1>
     ${errorNotice(error) ?? (value ? page() : loading())}
-    ${hasPrivateStorage && html`<${Leftovers} onChanged=${reload} />`}
+    <${Leftovers} onChanged=${reload} />
     ${asked && html`
       <${FormDialog} title="Discard ${asked.what}?" submit="Discard" danger onSubmit=${discard}
         onClose=${() => setAsked()}>

@@ -147,7 +147,7 @@ export function LinkDetails({ id, path }) {
     return html`<${FolderHead} path=${path} rootName=${titleOf(link)} hrefOf=${(to) => linkHref(link, to)} />${files}`;
   }
   const isLoaded = link && terms.time;
-  const canChange = terms.value?.can_send_privately && !link?.ended;
+  const canChange = terms.value && !link?.ended;
   const canMail = canChange && terms.value.can_mail;
   return html`
     <div class="page-head">

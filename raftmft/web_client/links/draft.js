@@ -3,23 +3,18 @@
 // Nothing is uploaded before the user chooses Send and the server has checked the form. The files then go to a draft on
 // the server, which is sent when all of them have arrived. After any failure the draft remains, and another attempt
 // uploads only what is missing. The server sends everything in a draft, so removed files must be deleted first.
-//
-// During an upgrade, the server has no drafts yet. A new folder stands in for one, if nobody else can read it.
 
 import { api, unlessGone } from "../api.js";
-import { fileUrl, loadFolder, stat } from "../files/listing.js";
+import { fileUrl, loadFolder } from "../files/listing.js";
 import {
-  child, encoded, encodedPath, isWithin, lastSegment, parentOf, pathOfHref, segmentsOf, shownPath, withSuffix,
+  encodedPath, isWithin, lastSegment, parentOf, pathOfHref, segmentsOf, shownPath, withSuffix,
 } from "../paths.js";
-import { localTime, number } from "../shared/format.js";
+import { number } from "../shared/format.js";
 import { useLayoutEffect, useState } from "../shared/preact.js";
 import { uploads } from "../uploads/queue.js";
-import { createFolder } from "../uploads/transfer.js";
 import { toast } from "../widgets.js";
 import { showSent } from "./dialog.js";
-import { readersOf } from "./readers.js";
 
-export const FOLDERS = { share: "Sent", request: "Received" };
 const [MAX_ENTRIES, MAX_FILES] = [500, 10_000];
 const [INSPECTION_POLL_MS, MAX_INSPECTION_MS] = [2000, 15 * 60_000];
 const TOO_MANY = `You can send at most ${MAX_ENTRIES} items at once, with ${number(MAX_FILES)} files in all.`;
@@ -27,7 +22,6 @@ const CANCELLED = "Nothing was sent, because you have cancelled.";
 const INCOMPLETE = "Nothing was sent, because not all files were uploaded. Remove the marked files, or try again.";
 const VANISHED = "The server has removed this file after the upload, for example because of a security scan.";
 const ALREADY_SENT = "An earlier attempt has already sent these files. The Links page shows to whom.";
-const UPGRADING = "Private storage is not available until the upgrade of this server is complete, and";
 
 const drafts = new Map();
 
@@ -145,31 +139,23 @@ class Draft {
   }
 
   /** Prepares the place of the files, and returns the fields of a link that name it. */
-  async prepare(body, isPrivate) {
+  async prepare(body) {
     const isShare = this.kind === "share";
     if (isShare && !this.files.some(({ file }) => file)) throw new Error("Choose the files to send.");
     if (this.folder) return { href: `/files${this.folder}` };
-    if (isPrivate && !isShare) return { private: true };
+    if (!isShare) return { private: true };
     // A file that cannot be deleted, for example under a legal hold, stays behind in the old draft.
     await this.deleteRemoved()
       .catch((error) => ([403, 409].includes(error.status) ? this.startOver() : Promise.reject(error)));
-    if (isPrivate) {
-      await this.openDraft(body);
-      return { draft: this.id };
-    }
-    const obstacle = await folderObstacle(this.kind);
-    if (obstacle) throw new Error(obstacle);
-    await createFolder("", this.directory ??= newFolderIn(FOLDERS[this.kind]));
-    return { href: `/files${this.directory}` };
+    await this.openDraft(body);
+    return { draft: this.id };
   }
 
-  async send(body, isPrivate) {
+  async send(body) {
     this.update({ error: null, isCancelled: false, stage: "preparing" });
     try {
-      const place = await this.prepare(body, isPrivate || Boolean(this.id));
+      const place = await this.prepare(body);
       await this.upload();
-      const names = new Set(this.files.map(({ path }) => segmentsOf(path)[0]));
-      if (place.href && names.size) place.names = [...names];
       const link = await this.createLink({ ...body, ...place });
       const isMailed = link.recipients.length > 0;
       this.update({ files: [], values: {}, id: null, directory: null, folder: null, stage: null,
@@ -203,7 +189,7 @@ class Draft {
     this.checkWanted();
     const { directory } = this;
     this.update({ stage: "uploading" });
-    await uploads.add({ base: "", directory, mayReplace: true, replaces: Boolean(this.id) },
+    await uploads.add({ base: "", directory, mayReplace: true, replaces: true },
                       missing.map(({ file, path }) => ({ file, path: shownPath(path) })));
     const items = uploads.itemsIn(directory);
     await uploads.settled(items);
@@ -224,7 +210,7 @@ class Draft {
       try {
         return await api("POST", "/api/links", body);
       } catch (error) {
-        const isInspected = error.code === "inspecting" || /is still being inspected/.test(error.details?.error);
+        const isInspected = error.code === "inspecting";
         const mayLackFiles = !isInspected && [404, 422].includes(error.status);
         if (mayLackFiles && await this.markVanished()) throw new Error(INCOMPLETE);
         if (!isInspected || Date.now() - since > MAX_INSPECTION_MS) throw error;
@@ -245,21 +231,6 @@ class Draft {
     }
     return this.files.some(({ isUploaded }) => !isUploaded);
   }
-}
-
-const newFolderIn = (parent) =>
-  child(`/${parent}`, encoded(localTime(Date.now()).replace("T", " ").replaceAll(":", ".")));
-
-/** Returns why the folder for this kind of link cannot stand in for private storage, or null. */
-export async function folderObstacle(kind) {
-  const existing = await stat("", `/${FOLDERS[kind]}`).catch(() => null);
-  const { rights } = existing ?? await stat("", "/");
-  if (!["mkdir", "write"].every((right) => rights.includes(right))) {
-    return `${UPGRADING} you cannot create folders at the top of your files. Try again later.`;
-  }
-  const readers = await readersOf(existing ? `/${FOLDERS[kind]}` : "/").catch(unlessGone);
-  return readers?.shared === false ? null
-    : `${UPGRADING} other people may be able to read the folder “${FOLDERS[kind]}”. Try again later.`;
 }
 
 /** Returns the draft of a kind of link, and renders again when it changes. */

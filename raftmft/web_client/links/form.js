@@ -66,13 +66,12 @@ export function useSubmitLabel(terms, recipients = "") {
 export function LinkFields({ kind, terms, isSingle, isMailed, values = {} }) {
   const needs = needsOf(terms);
   const [isOpen] = useState(Boolean(values.password || values.max_downloads)); // an error may be about one of them
-  const isPerRecipient = isMailed && terms.can_send_privately;
   const options = html`
     <${Field} label="Valid for" name="expires" options=${periods(terms.max_days)}
       value=${values.expires ?? defaultPeriod(terms)} />
     <${Field} label=${needs.password ? "Password" : "Password (optional)"} name="password" type="password"
       autocomplete="new-password" value=${values.password} required=${needs.password}
-      hint=${`${terms.password_requirements ?? ""} Give it to the recipients separately, for example by phone.`} />
+      hint=${`${terms.password_requirements} Give it to the recipients separately, for example by phone.`} />
     ${terms.can_mail && !needs.code && html`
       <${Field} label="Require a code that is sent to each recipient" name="require_code" type="checkbox"
         checked=${values.require_code ?? needs.either}
@@ -83,9 +82,9 @@ export function LinkFields({ kind, terms, isSingle, isMailed, values = {} }) {
         ...${ADDRESS_LIST} autocomplete="off" value=${values.emails} required=${needs.code}
         hint="A visitor must enter a code that is sent to one of them. You pass the link on yourself." />`}
     ${kind === "share" && html`
-      <${Field} label="Maximum downloads${isPerRecipient ? " per recipient" : ""} (optional)" name="max_downloads"
+      <${Field} label="Maximum downloads${isMailed ? " per recipient" : ""} (optional)" name="max_downloads"
         type="number" min="1" max="1000000" value=${values.max_downloads}
-        hint=${isPerRecipient ? "How often each recipient can download each file." : `For all recipients together.${
+        hint=${isMailed ? "How often each recipient can download each file." : `For all recipients together.${
           isSingle ? "" : " Each file and each zip file counts as one download."}`} />`}`;
   return html`
     ${terms.can_mail && html`
@@ -94,12 +93,11 @@ export function LinkFields({ kind, terms, isSingle, isMailed, values = {} }) {
         hint=${`Email addresses, separated by commas. ${needs.code
           ? "Each recipient must confirm theirs with a code."
           : "Leave this empty to get a link that you can copy."}`} />`}
-    ${terms.can_have_details && html`
-      <${Field} label="Message (optional)" name="message" type="textarea" rows="3" maxlength=${MAX_MESSAGE_CHARS}
-        value=${values.message} />
-      ${kind === "request" && html`
-        <${Field} label="Size limit" name="max_bytes" options=${[...SIZE_LIMITS, ["", "None"]]}
-          value=${values.max_bytes ?? String(GIB)} hint="For all files together." />`}`}
+    <${Field} label="Message (optional)" name="message" type="textarea" rows="3" maxlength=${MAX_MESSAGE_CHARS}
+      value=${values.message} />
+    ${kind === "request" && html`
+      <${Field} label="Size limit" name="max_bytes" options=${[...SIZE_LIMITS, ["", "None"]]}
+        value=${values.max_bytes ?? String(GIB)} hint="For all files together." />`}
     ${terms.can_notify && html`
       <${Field} label=${`Email me when files ${kind === "share" ? "are downloaded" : "arrive"}`} name="notify"
         type="checkbox" checked=${values.notify ?? true} />`}
@@ -120,10 +118,10 @@ export function linkBody(kind, terms, values) {
     throw new Error(`A code needs a recipient. Enter one, or ${needs.either ? "set a password" : "turn the code off"
     } under “Expiry and protection”.`);
   }
-  const limit = isMailed && terms.can_send_privately ? "max_downloads_per_recipient" : "max_downloads";
-  const body = { kind, expires, password: password || null, emails: emails.split(/[\s,;]+/).filter(Boolean),
-                 ...(max_downloads && { [limit]: Number(max_downloads) }) };
-  return !terms.can_have_details ? body : {
-    ...body, recipients: isMailed ? [recipients] : [], require_code: needsCode, message, notify, show_sender: true,
+  const limit = isMailed ? "max_downloads_per_recipient" : "max_downloads";
+  return {
+    kind, expires, password: password || null, emails: emails.split(/[\s,;]+/).filter(Boolean),
+    ...(max_downloads && { [limit]: Number(max_downloads) }),
+    recipients: isMailed ? [recipients] : [], require_code: needsCode, message, notify, show_sender: true,
     ask_name: kind === "request", max_bytes: max_bytes ? Number(max_bytes) : null };
 }

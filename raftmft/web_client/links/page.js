@@ -155,7 +155,7 @@ function ActiveLinks({ value, error, time, reload }) {
             <${Row} key=${link.id} link=${link} common=${common} onRevoke=${() => setRevoking(link)} />`)}
         </tbody>
       </table></div>`}
-    ${value?.can_send_privately && html`<${Leftovers} key=${time} />`}
+    ${value && html`<${Leftovers} key=${time} />`}
     ${revoking && html`<${RevokeDialog} link=${revoking} onChanged=${reload} onClose=${() => setRevoking()} />`}`;
 }
 
@@ -166,7 +166,7 @@ function AllLinks({ rest }) {
   return html`
     <div class="page-head"><h1 tabindex="-1">Links</h1></div>
     <p class="intro">Links let people without an account download your files, or send files to you.</p>
-    ${answer.value?.can_send_privately && html`
+    ${answer.value && html`
       <nav class="tabs" aria-label="Active links or history">
         <a href="#/links" aria-current=${isHistory ? null : "page"}>Active</a>
         <a href=${HISTORY} aria-current=${isHistory ? "page" : null}>History</a>

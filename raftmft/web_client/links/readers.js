@@ -8,7 +8,7 @@ import { text } from "../widgets.js";
 
 const UNKNOWN = "The server could not be asked who else can read this folder.";
 
-export const readersOf = (path) => api("GET", `/api/link-readers?href=${encodeURIComponent(`/files${path}`)}`);
+const readersOf = (path) => api("GET", `/api/link-readers?href=${encodeURIComponent(`/files${path}`)}`);
 
 /** Returns `{value, error, isLoading}`. Without a path, it asks for nothing. */
 export function useReaders(path) {

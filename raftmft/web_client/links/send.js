@@ -12,7 +12,7 @@ import { UploadButtons, useDrop, useUploadsIn } from "../uploads/area.js";
 import { UploadList } from "../uploads/panel.js";
 import { errorNotice, icon, iconButton, loading, text } from "../widgets.js";
 import { Created } from "./dialog.js";
-import { folderObstacle, FOLDERS, grouped, topOf, useDraft } from "./draft.js";
+import { grouped, topOf, useDraft } from "./draft.js";
 import { defaultPeriod, linkBody, LinkFields, obstacleOf, periods, useSubmitLabel } from "./form.js";
 import { readersNotice, useReaders } from "./readers.js";
 
@@ -69,9 +69,6 @@ function Chooser({ draft }) {
 /** Says where the files will be stored, and for how long. */
 function storageNote({ kind, folder }, terms, period) {
   if (folder) return html`The files arrive in <strong>Files${folder !== "/" && text(shownPath(folder))}</strong>.`;
-  if (!terms.can_send_privately) {
-    return `The files are stored in your folder “${FOLDERS[kind]}”, and stay there until you delete them.`;
-  }
   if (kind === "request") {
     return "Other users cannot see the files. You find them on the Links page, until you move or delete them.";
   }
@@ -95,7 +92,7 @@ function Form({ draft, terms }) {
     event.preventDefault();
     draft.values = valuesOf(event.target);
     try {
-      draft.send(linkBody(kind, terms, draft.values), terms.can_send_privately);
+      draft.send(linkBody(kind, terms, draft.values));
     } catch (error) {
       draft.update({ error });
     }
@@ -138,15 +135,15 @@ function Progress({ draft }) {
     ${draft.stage !== "preparing" && html`<p><button onClick=${() => draft.cancel()}>Cancel and go back</button></p>`}`;
 }
 
-async function loadTerms(kind) {
+async function loadTerms() {
   const terms = await api("GET", "/api/links");
-  return { ...terms, obstacle: obstacleOf(terms) ?? (terms.can_send_privately ? null : await folderObstacle(kind)) };
+  return { ...terms, obstacle: obstacleOf(terms) };
 }
 
 export function SendPage({ me, rest }) {
   const wantsRequest = rest === "/request" && me.links.includes("request");
   const kind = me.links.includes("share") && !wantsRequest ? "share" : "request";
-  const { value: terms, error } = useLoaded(kind, () => loadTerms(kind));
+  const { value: terms, error } = useLoaded(kind, loadTerms);
   const draft = useDraft(kind);
   function content() {
     if (draft.stage) return html`<${Progress} key=${kind} draft=${draft} />`;

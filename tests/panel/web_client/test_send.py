@@ -284,7 +284,7 @@ def answering(tab, url, answer):
     return tab.route(re.compile(url), lambda route: route.fulfill(json=answer))
 
 
-def test_the_page_says_why_nothing_can_be_sent(tab, api):
+def test_the_page_says_why_nothing_can_be_sent(tab):
     def expect_page(text):
         tab.goto("/#/account")
         expect(tab.get_by_role("heading", level=1)).to_have_text("Account")
@@ -294,7 +294,3 @@ def test_the_page_says_why_nothing_can_be_sent(tab, api):
 
     with answering(tab, "/api/links$", {"required_protection": ["code"]}):
         expect_page("this server cannot send email")
-    with answering(tab, "/api/links$", {**api.get("/api/links").json(), "can_send_privately": False}):
-        expect_page("other people may be able to read")
-        with answering(tab, r"\?stat$", {"rights": ["list", "read"]}):
-            expect_page("you cannot create folders")

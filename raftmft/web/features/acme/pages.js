@@ -14,7 +14,7 @@ const TONES = { valid: "good", ordering: "busy", waiting: "warn", failed: "bad" 
 const subjectOf = (settings) => ({
   ...settings, acme_names: settings.names.join("\n"), acme_contact: settings.contact, ca_certificate: settings.ca,
   acme_directory: settings.directory, acme_key_type: settings.key_type, has_eab_key: Boolean(settings.eab_kid),
-  // `profile` is sent if the field is empty. An older cluster rejects it, so it is defined only to remove a profile.
+  // `profile` is sent if the field is empty, so it is defined only to remove a profile.
   acme_profile: settings.profile, profile: settings.profile ? "" : undefined,
 });
 

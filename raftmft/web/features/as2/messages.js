@@ -19,8 +19,6 @@ const TONES = { received: "good", sending: "busy", awaiting: "busy", confirmed: 
 
 const stateBadge = (state) => tonedBadge(TONES[state], state);
 export const filled = (values) => Object.fromEntries(Object.entries(values).filter(([, value]) => value));
-export const needsUpgrade = ({ error }) =>
-  error?.message === T.unknownRoute && html`<p class="notice">${WORDS.needsUpgrade}</p>`;
 
 export function Messages({ query: { partner, name, message_id, direction, state, before } }) {
   const wanted = filled({ partner, name, message_id, direction, state, before });
@@ -40,7 +38,7 @@ export function Messages({ query: { partner, name, message_id, direction, state,
     ${next && messages.length < PAGE_ROWS && html`<p class="note">${WORDS.searchContinues}</p>`}
     ${pager("before", next)}`;
   const options = Object.entries(wanted).map(([key, value]) => ` --${key.replace("_", "-")} ${quoted(value)}`);
-  return needsUpgrade(answer) || html`
+  return html`
     <${Filter}>
       <${Input} name="partner" label=${T.labels.as2_partner} hint=${null} value=${partner} />
       <${Input} name="name" label=${T.labels.file} hint=${null} value=${name} placeholder="*.edi" />

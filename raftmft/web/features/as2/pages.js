@@ -1,7 +1,7 @@
 // The pages for AS2 identities and partners: all of them, one, and a partner's connection sheet.
 
 import { ROUTES } from "./actions.js";
-import { filled, Message, Messages, needsUpgrade } from "./messages.js";
+import { filled, Message, Messages } from "./messages.js";
 import { useAnswer } from "../../api.js";
 import { REFUSAL_COLUMNS } from "../../pages/login-check.js";
 import { LongList, useLongList } from "../../pages/long-list.js";
@@ -41,7 +41,7 @@ function Profiles() {
   const partners = useLongList(ROUTES.partner, "partners", ["name"]);
   const identities = useLongList(ROUTES.identity, "identities", ["name"], "identity_");
   const isNew = identities.value?.rows.length === 0 && !identities.query.contains;
-  return needsUpgrade(partners) || html`
+  return html`
     ${pageActions(buttons([!isNew && "partnerAs2Add", "identityAs2Add"]))}
     ${!isNew && html`
       ${section(WORDS.partners)}
@@ -125,13 +125,12 @@ function Sheet({ query: { name = "?" } }) {
   return html`<${Loaded} state=${answer} show=${show} words="as2 partner sheet ${quoted(name)}" />`;
 }
 
-const statusKey = "as2_evidence_bytes";
 export const PAGES = {
-  as2: { component: Profiles, section: "automation", role: "operator", statusKey },
+  as2: { component: Profiles, section: "automation", role: "operator" },
   "as2-identity": { component: Identity, above: "as2" },
   "as2-partner": { component: Partner, above: "as2" },
   "as2-sheet": { component: Sheet, above: "as2" },
-  "as2-messages": { component: Messages, section: "activity", statusKey },
+  "as2-messages": { component: Messages, section: "activity" },
   "as2-message": { component: Message, above: "as2-messages" },
 };
 export const PROBLEMS = {

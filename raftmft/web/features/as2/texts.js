@@ -87,7 +87,6 @@ export const TEXTS = {
     noPartners: ["No partners", "You need the partner's AS2 ID and certificate."],
     noMessages: ["No messages", "Refused messages are listed on the page of their partner."],
     noUser: "None, so its messages are refused", andMore: (count) => ` and ${number(count)} more`,
-    needsUpgrade: "The member that answered runs a version without AS2. Upgrade it.",
     searchContinues: "Older messages have not been searched yet. The next page continues the search.",
     export: "Export evidence", exportWithoutContent: "Export without content",
     rollover: {

@@ -2,7 +2,7 @@
 
 import { AS2_CHOICES } from "./actions.js";
 import { useAnswer } from "../../api.js";
-import { html, Panel, useContext } from "../../preact.js";
+import { html } from "../../preact.js";
 import { quoted } from "../../shared/format.js";
 import { T } from "../../texts.js";
 import {
@@ -40,9 +40,7 @@ const usedBy = (users) => users.map(({ kind, name }, at) =>
 
 function Connections() {
   const list = useLongList("/connections", "connections", ["state", "name", "last_use"]);
-  const { status } = useContext(Panel).live;
-  const hasAs2 = !status || "as2_evidence_bytes" in status;
-  const addButtons = () => buttons(["sftpConnectionAdd", "ftpsConnectionAdd", hasAs2 && "as2ConnectionAdd",
+  const addButtons = () => buttons(["sftpConnectionAdd", "ftpsConnectionAdd", "as2ConnectionAdd",
     "s3ConnectionAdd", "azureConnectionAdd", "directoryConnectionAdd"]);
   return html`
     ${pageActions(addButtons())}

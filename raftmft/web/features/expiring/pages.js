@@ -39,7 +39,6 @@ const COLUMNS = {
 
 function Expiring({ query: { within = "30d", text: contains } }) {
   const list = useLongList("/expiring", "items", ["expires"], "", { within });
-  if (list.error?.status === 404 && !list.query.user) return emptyState(...T.expiring.needsUpgrade);
   const unchecked = () =>
     list.value.answer.unchecked.map((line) => html`<p class="notice warn">${text(T.expiring.unchecked(line))}</p>`);
   return html`

@@ -12,7 +12,6 @@ export const TEXTS = {
   expiring: {
     none: ["Nothing expires in this period", "Choose a longer period to look further ahead."],
     unchecked: (line) => `Not checked: ${line}`,
-    needsUpgrade: ["Not available yet", "The member that answered runs an older version. Upgrade it."],
     search: "Name or kind",
     period: (period) => period.replace(/d$/, " days"),
     states: { expired: "expired", urgent: "soon", later: "valid" },

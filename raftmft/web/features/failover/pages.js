@@ -18,7 +18,6 @@ const COLUMNS = {
 
 function LocalFailures() {
   const answer = useAnswer("/local-failures");
-  if (answer.error?.status === 404) return emptyState(...T.failover.needsUpgrade);
   const show = ({ failures, truncated }) => html`
     <${Table} rows=${failures} label=${T.pages["local-failures"]} columns=${COLUMNS}
       empty=${emptyState(...T.failover.none)} />

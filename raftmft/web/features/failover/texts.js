@@ -16,7 +16,6 @@ export const TEXTS = {
   },
   failover: {
     none: ["No local failures", "No member is known to fail where others succeed."],
-    needsUpgrade: ["Not available yet", "The member that answered runs an older version. Upgrade it."],
     truncated: "Only the first failures of each member are listed.",
     ignored: "ignored",
     reported: "reported",
