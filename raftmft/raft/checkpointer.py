@@ -70,10 +70,6 @@ class StoredMachine(Protocol):
     def applied(self) -> int:
         """The index of the last applied entry."""
 
-    @property
-    def needs_snapshot_files(self) -> bool:
-        """Whether a release without checkpoints may still run, on another member or on this data directory."""
-
     def stop_flushing(self) -> None:
         """Turns off SQLite's automatic flushes of the WAL, until the next `load`."""
 
@@ -221,8 +217,8 @@ class Checkpointer:
     async def finish(self) -> StateCheckpoint | None:
         """Saves a last checkpoint, once nothing is applied anymore and all effects are synced. Raises StateFailed.
 
-        Returns the checkpoint, which the closed file will equal. Returns None if it cannot be saved, or if an earlier
-        release may open the file next. The whole file is then verified, because the next start makes it the checkpoint.
+        Returns the checkpoint, which the closed file will equal. Returns None if it cannot be saved. The whole file is
+        then verified, because the next start makes it the checkpoint.
         """
         saved = await self._save_last()
         if saved is None:
@@ -232,7 +228,7 @@ class Checkpointer:
 
     async def _save_last(self) -> StateCheckpoint | None:
         is_installing = self.checkpoint.folder != self._folder
-        if self.machine.needs_snapshot_files or is_installing:
+        if is_installing:
             return None
         try:
             if await self._step(partial(self._file.save_last, LAST_PATIENCE_S)):

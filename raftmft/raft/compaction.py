@@ -20,10 +20,6 @@ from raftmft.raft.messages import SnapshotOffer
 SNAPSHOT_ENTRIES = 100_000
 SNAPSHOT_BYTES = 64 << 20
 """A snapshot is due after this much new log, which limits how much has to be replayed at startup."""
-STATE_STEP_BYTES = 64 << 20
-"""With snapshot files, SNAPSHOT_BYTES applies once for each full step of the state's size, because each of them copies
-the whole state.
-"""
 KEEP_BYTES = 128 << 20
 """How much log is kept for lagging followers even though a snapshot covers it."""
 REWRITE_BYTES = 4 << 20
@@ -52,10 +48,6 @@ class SnapshotPoint(Protocol):
     @property
     def root(self) -> bytes:
         """The root hash, by which followers request the snapshot."""
-
-    @property
-    def copied_bytes(self) -> int:
-        """How much is copied for each snapshot of this kind, even if little has changed."""
 
 
 class StateMachine(Protocol):
@@ -91,7 +83,6 @@ class Compaction:
         self._share_bytes = UNLIMITED_BYTES
         self.tight_bytes: int | None = None
         """Replaces the share of the disk while that is almost full."""
-        self._state_bytes = 0
         self.work_s = 0.0
         """The total time that applying entries has taken since startup. A replay takes about as long."""
         self.droppable: Callable[[], int] = lambda: machine.applied
@@ -134,7 +125,7 @@ class Compaction:
         if self.latest_index < self._journal.base_index:  # after a repair, there is nothing to offer to followers
             return True
         new_entries = self._machine.applied - max(self.latest_index, self._journal.base_index)
-        due_bytes = min(SNAPSHOT_BYTES * max(1, self._state_bytes // STATE_STEP_BYTES), self._limit_bytes())
+        due_bytes = min(SNAPSHOT_BYTES, self._limit_bytes())
         new_bytes = self._journal.bytes_written - self._written_at_snapshot
         return new_entries >= SNAPSHOT_ENTRIES or (new_entries > 0 and new_bytes >= due_bytes)
 
@@ -146,8 +137,7 @@ class Compaction:
     def made(self, snapshot: SnapshotPoint) -> None:
         """Records a new snapshot, which must be durable and verified, and compacts the log.
 
-        The log after the previous snapshot is kept, for a follower that has just fetched that one, and in case a new
-        snapshot file is damaged later.
+        The log after the previous snapshot is kept, for a follower that has just fetched that one.
         """
         if snapshot.index == self.latest_index:
             self._offer(snapshot)  # it has replaced the other, whose bytes may differ
@@ -191,5 +181,4 @@ class Compaction:
         return self.tight_bytes or self._share_bytes
 
     def _offer(self, snapshot: SnapshotPoint) -> None:
-        self._state_bytes = snapshot.copied_bytes
         self._engine.offer = SnapshotOffer(term=0, index=snapshot.index, index_term=snapshot.term, root=snapshot.root)

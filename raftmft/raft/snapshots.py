@@ -27,7 +27,6 @@ from raftmft.errors import CorruptFile
 from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.raft.deflate import Deflater
-from raftmft.raft.disk import OsDisk
 from raftmft.wire.frames import FrameError, unpack
 
 logger = logging.getLogger(__name__)
@@ -41,6 +40,7 @@ BLOCK_BYTES = 960 << 10
 MAX_BLOCKS = 100_000_000
 """The header has to fit the footer's 32-bit length, which allows 100 TB of blocks."""
 GUARD = ".guard"
+"""The suffix of a file that versions 0.4.0 to 0.6.0 leave after a crash. It is not a snapshot."""
 KEPT = 2
 SYNC_BYTES = 8 << 20
 """The file is synced in steps of this size, because the journal's syncs, and thus commits, queue behind each step."""
@@ -82,11 +82,6 @@ class SnapshotHeader:
     def root(self) -> bytes:
         """The hash of the header."""
         return digest(self.header())
-
-    @property
-    def copied_bytes(self) -> int:
-        """See SnapshotPoint."""
-        return self.raw_bytes
 
     @property
     def size_bytes(self) -> int:
@@ -149,13 +144,6 @@ class SnapshotFolder:
     def name(self, snapshot: SnapshotHeader) -> str:
         """Returns the path of the snapshot's file."""
         return f"{self.path}.{snapshot.index:016d}"
-
-    def exclude_earlier_releases(self) -> None:
-        """Writes what looks like a snapshot of a later format, so that releases without checkpoints refuse to start.
-
-        After a crash, they would discard the state and find no snapshot to rebuild it from. Call it in a thread.
-        """
-        OsDisk().create(self.path + GUARD, _HEAD.pack(MAGIC, VERSION + 1)).close()
 
     def make(
         self, state: str, index: int, term: int, configuration: bytes, between: Callable[[], object] = lambda: None

@@ -1,7 +1,7 @@
 """Decides when the state is saved, compacts the log behind it, and serves and installs snapshots.
 
-A snapshot is normally streamed from the checkpoint (streaming.py). While an earlier release may still run, the log is
-compacted only behind snapshot files (snapshots.py), which are all that such a release can start from or fetch.
+A snapshot is streamed from the checkpoint (streaming.py). Snapshot files (snapshots.py) are written only for backups,
+but a member that starts with one offers it until its checkpoint takes over, so they are served and installed too.
 """
 
 from __future__ import annotations
@@ -111,25 +111,20 @@ class Snapshotter:
     def _has_work(self) -> bool:
         """Returns whether `_do_due_work` would do anything. If not, the round is complete."""
         compaction = self._driver.compaction
-        must_list = not self._machine.needs_snapshot_files and not self._checkpointer.is_listing
         may_save = compaction.is_due() or self._checkpointer.is_due() or self._checkpointer.has_long_replay()
-        if must_list or compaction.offered is not None or may_save:
+        if not self._checkpointer.is_listing or compaction.offered is not None or may_save:
             return True
         self.on_round()
         return False
 
     async def _do_due_work(self) -> None:
         compaction = self._driver.compaction
-        needs_files = self._machine.needs_snapshot_files
-        if not needs_files and not self._checkpointer.is_listing:
+        if not self._checkpointer.is_listing:
             async with self._pin:
                 self._offer_checkpoint()
-            await trio.to_thread.run_sync(self._folder.exclude_earlier_releases)
             await self._checkpointer.start_listing()
         if compaction.offered is not None:
             await self._install(*compaction.offered)
-        elif compaction.is_due() and needs_files:
-            await self.make()
         elif compaction.is_due() or self._checkpointer.is_due() or await self._checkpointer.is_worthwhile():
             await self.save()
 
@@ -145,8 +140,7 @@ class Snapshotter:
                 await trio.sleep(self.look_every_s)
             await self._checkpointer.save()
             self._stream = None
-            if not self._machine.needs_snapshot_files:
-                self._offer_checkpoint()
+            self._offer_checkpoint()
             await self._delete_obsolete()
             yield self._checkpointer.checkpoint
 
@@ -168,10 +162,7 @@ class Snapshotter:
             point = self._driver.compaction.point(checkpoint.index)
             assert point is not None
             snapshot = await trio.to_thread.run_sync(self._write_file, checkpoint, *point)
-            surplus = self._folder.adopt(snapshot)
-            if self._stream is None:
-                self._driver.alter(lambda replica: replica.compaction.made(snapshot))
-            await self._discard(surplus)
+            await self._discard(self._folder.adopt(snapshot))
         return snapshot
 
     def _write_file(self, checkpoint: StateCheckpoint, term: int, configuration: bytes) -> SnapshotHeader:

@@ -53,11 +53,6 @@ class StreamHeader:
         return digest(self.header())
 
     @property
-    def copied_bytes(self) -> int:
-        """See SnapshotPoint."""
-        return 0
-
-    @property
     def sum_parts(self) -> range:
         """The numbers of the parts that contain sums."""
         return range(math.ceil(len(blocks_in(self.size_bytes)) / SUMS_PER_PART))

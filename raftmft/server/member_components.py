@@ -293,7 +293,7 @@ class MemberComponents:
             opened.journal,
             self.driver,
             self.logged,
-            lambda: self.snapshotter.make() if self.state.needs_snapshot_files else self.snapshotter.save(),
+            lambda: self.snapshotter.save(),
             lambda: self.checkpointer.checkpoint.index,
             lambda: self.state.machine.options.get(SCRUB_KEY) > 0,
             self.data_dir.damaged,

@@ -135,14 +135,10 @@ async def test_a_follower_that_was_away_too_long_is_given_the_state(cluster: Liv
         await cluster.stop()
 
 
-@pytest.mark.parametrize(
-    ("state_mib", "disk_mib", "due_mib"), [(1, 1 << 20, 64), (200, 1 << 20, 192), (200, 3200, 100)]
-)
-def test_compaction_is_due_when_the_log_is_about_as_large_as_the_state(
-    state_mib: int, disk_mib: int, due_mib: int
-) -> None:
+@pytest.mark.parametrize(("disk_mib", "due_mib"), [(1 << 20, 64), (1600, 50)])
+def test_compaction_is_due_earlier_on_a_small_disk(disk_mib: int, due_mib: int) -> None:
     log = Mock(base_index=0, bytes_written=0)
-    schedule = compaction.Compaction(Mock(), log, Mock(applied=2), [Mock(index=1, copied_bytes=state_mib << 20)])
+    schedule = compaction.Compaction(Mock(), log, Mock(applied=2), [Mock(index=1)])
     schedule.fit(disk_mib << 20)
     log.bytes_written = (due_mib << 20) - 1
     assert not schedule.is_due()
@@ -265,6 +261,15 @@ async def test_the_older_of_two_snapshots_replaces_a_damaged_one(cluster: LiveCl
         shutil.rmtree(leader.data_dir.checkpoint)
         with pytest.raises(CorruptFile, match="no intact snapshot covers the gap"):
             await leader.start()
+
+
+async def test_a_guard_file_that_an_earlier_release_left_is_ignored(cluster: LiveCluster) -> None:
+    host = cluster.hosts["n0"]
+    Path(f"{host.snapshots_path}.guard").write_bytes(snapshots.MAGIC + (2).to_bytes(4, "little"))
+    await host.start()
+    await host.stop()
+    assert host.error is None
+    assert not host.data_dir.damaged.exists()
 
 
 @with_both
@@ -434,11 +439,10 @@ def slow_entries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("slow_entries")
-@pytest.mark.parametrize("kind", ["files", "streams"])
 async def test_a_start_after_a_crash_does_not_replay_entries_that_took_long_to_apply(
-    nursery: trio.Nursery, tmp_path: Path, kind: str
+    nursery: trio.Nursery, tmp_path: Path
 ) -> None:
-    cluster = LiveCluster(nursery, tmp_path, 1, kind)
+    cluster = LiveCluster(nursery, tmp_path, 1, "streams")
     await cluster.start()
     host = await cluster.leader()
     await fill(host, 1, 3)

@@ -29,11 +29,6 @@ class SimSnapshot:
         """Names it."""
         return hashlib.blake2b(repr((self.index, self.term)).encode() + self.data, digest_size=32).digest()
 
-    @property
-    def copied_bytes(self) -> int:
-        """The size of the state."""
-        return len(self.data)
-
 
 class Snapshots:
     """One member's. What stands in `held` is on its disk for good; what is in the making goes with the process."""

@@ -16,7 +16,6 @@ import trio
 
 from raftmft.cluster.certificates import write_file
 from raftmft.core.command import Command, Envelope
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine import database
 from raftmft.core.machine.database import check_format
 from raftmft.core.machine.state_machine import CommittedEntry, Machine, discard
@@ -31,7 +30,7 @@ from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.runtime.clean_stop import is_untouched, leave_stamp, matches_stamp
 from raftmft.raft.checkpoint import StateCheckpoint
 from raftmft.raft.journal import Journal
-from raftmft.raft.snapshots import GUARD, SnapshotFolder, SnapshotHeader
+from raftmft.raft.snapshots import SnapshotFolder, SnapshotHeader
 from raftmft.raft.state_file import roll_back
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
@@ -109,11 +108,6 @@ class ReplicatedState:
     async def raise_feature_errors(self) -> None:
         """Raises the next exception of a feature's callback. As a task, it gets them logged and reported."""
         raise await self._unreported.receive()
-
-    @property
-    def needs_snapshot_files(self) -> bool:
-        """Whether the feature level still admits releases that have no checkpoints."""
-        return self.machine.settings.level < RELEASE_0_4
 
     def stop_flushing(self) -> None:
         """See Machine.stop_flushing."""
@@ -296,4 +290,3 @@ def close_state(
             data_dir.leave_clean_mark()
         else:
             leave_stamp(data_dir, saved)
-        Path(f"{data_dir.snapshots}{GUARD}").unlink(missing_ok=True)  # earlier releases now see the feature level

@@ -10,8 +10,6 @@ import os
 import shutil
 import signal
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -22,12 +20,10 @@ from tests.support.cluster.copied_hosts import members
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.host_steps import add_user, get, put
 from tests.support.cluster.hosts import Host, Hosts
-from tests.support.cluster.released import RELEASED_0_3, released_commands
 from tests.support.cluster.stored_files import segments
 from tests.support.cluster.timeouts import STEADY_LEADER
-from tests.support.cluster.upgrades import needs_release, old
 
-__all__ = ["members", "old"]
+__all__ = ["members"]
 
 pytestmark = pytest.mark.timings(
     {
@@ -169,55 +165,3 @@ def test_a_cluster_of_one_survives_the_loss_of_either_copy(hosts: Hosts) -> None
         hosts.start(a)
         hosts.wait_ready(a)
         assert {name: get(a, name) for name in files} == files
-
-
-SHORT_LOG = """
-import runpy
-from raftmft.raft import compaction, journal
-compaction.SNAPSHOT_ENTRIES, compaction.KEEP_BYTES, journal.SEGMENT_BYTES = 100, 0, 16 << 10
-runpy.run_module("raftmft", run_name="__main__")
-"""
-
-
-@pytest.mark.soak
-@needs_release(RELEASED_0_3)
-def test_0_3_0_exchanges_snapshots_with_this_version_and_takes_over_its_directory(old, tmp_path):
-    (source := tmp_path / "content").write_bytes(os.urandom(5000))
-    count = 0
-
-    def start_old(name):
-        with released_commands(old, RELEASED_0_3), open(old.folder / f"{name}.log", "ab") as log:
-            old.restarted.append(
-                subprocess.Popen(
-                    [sys.executable, "-c", SHORT_LOG, "node", "--data-dir", old.folder / name], stdout=log, stderr=log
-                )
-            )
-        return old.restarted[-1]
-
-    def send_snapshot(start_others, start_receiver):
-        nonlocal count
-        old.kill(*old.names)
-        for name in ("n1", "n2"):
-            start_others(name)
-        wait_for("a quorum", lambda: old.sftp("n1", "pwd\n", check=False).returncode == 0, 120)
-        ends = {name: max(segments(old, name)) + 1 for name in ("n1", "n2")}
-        while any(min(segments(old, name)) <= end for name, end in ends.items()):
-            put_many(old, "n1", source, count, 50)
-            count += 50
-        installed = log_of(old, "n3").count("installed the snapshot")
-        start_receiver("n3")
-        old.settle()
-        assert log_of(old, "n3").count("installed the snapshot") > installed and len(names_seen(old, "n3")) == count
-
-    old.start_release(RELEASED_0_3, nodes=3)
-    old.settle()
-    send_snapshot(old.restart, start_old)
-    send_snapshot(start_old, old.restart)
-    assert old.status()["feature_level"] == 12
-    send_snapshot(old.restart, old.restart)
-    wait_for("the new level", (old.folder / "n3/raft/snapshot.guard").exists)
-    old.kill("n3")
-    assert start_old("n3").wait() == 1 and "Run the release that wrote it" in log_of(old, "n3").splitlines()[-1]
-    old.restart("n3")
-    old.settle()
-    assert len(names_seen(old, "n3")) == count

@@ -22,7 +22,7 @@ from raftmft.node.chunks.confirmation import ChunkConfirmation
 from raftmft.node.chunks.log_opening import LogOpener
 from raftmft.node.chunks.log_scrubber import LogScrubber
 from raftmft.node.chunks.logged import LoggedChunks
-from raftmft.node.runtime.state import ReplicatedState, open_state, prepare_state
+from raftmft.node.runtime.state import open_state, prepare_state
 from raftmft.raft import compaction, journal
 from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
@@ -45,7 +45,6 @@ OTHERS = [StorageMember(name, 100) for name in "abcd"]
 def short_log(monkeypatch):
     monkeypatch.setattr(compaction, "KEEP_BYTES", 0)
     monkeypatch.setattr(journal, "SEGMENT_BYTES", 2048)
-    monkeypatch.setattr(ReplicatedState, "needs_snapshot_files", False)
 
 
 class Store:

@@ -48,10 +48,9 @@ def data_dir_in(folder: Path) -> DataDir:
 class StoredMachine:
     """Keeps a MemoryMachine in a real state file."""
 
-    def __init__(self, memory: MemoryMachine, path: Path, needs_snapshot_files: bool) -> None:
+    def __init__(self, memory: MemoryMachine, path: Path) -> None:
         self._memory = memory
         self._path = str(path)
-        self.needs_snapshot_files = needs_snapshot_files
         self._open()
 
     def _open(self) -> None:
@@ -82,6 +81,17 @@ class StoredMachine:
         database.discard(self._path)
         os.rename(path, self._path)
         self._open()
+
+
+class FileSnapshotter(Snapshotter):
+    """Offers only snapshot files, as 0.6.0 does in a cluster that has not finished an upgrade from 0.3.0."""
+
+    def _offer_checkpoint(self) -> None:
+        pass
+
+    async def save(self) -> None:
+        snapshot = await self.make()
+        self._driver.alter(lambda replica: replica.compaction.made(snapshot))
 
 
 class Host:
@@ -119,7 +129,7 @@ class Host:
             if cluster.snapshots:
                 self.data_dir = data_dir_in(cluster.directory / self.name)
                 checkpoint = prepare_state(self.data_dir, journal, folder)
-                machine = StoredMachine(self.machine, self.data_dir.state, cluster.snapshots == "files")
+                machine = StoredMachine(self.machine, self.data_dir.state)
                 files.callback(lambda: machine.db.close())
             self.began_with = machine.applied
             replica = Replica(
@@ -137,7 +147,8 @@ class Host:
                     self.driver, machine, self.data_dir.state, checkpoint, look_every_s=0.02
                 )
                 files.callback(self.checkpointer.close)
-                self.snapshotter = Snapshotter(
+                kind = FileSnapshotter if cluster.snapshots == "files" else Snapshotter
+                self.snapshotter = kind(
                     self.driver, folder, self.checkpointer, cluster.fetch, **cluster.snapshot_timings
                 )
             self._files = files.pop_all()
