@@ -64,8 +64,8 @@ class Template:
 def https_authority(cluster_authority: IssuedCertificate) -> IssuedCertificate:
     """Returns the CA of the HTTPS port. It is valid for the same period as the cluster's CA."""
     parent = x509.load_pem_x509_certificate(cluster_authority.certificate)
-    key = derive_key(cluster_authority.key, b"authority")
-    serial = serial_of(key, names=[])
+    key = _derive_key(cluster_authority.key, b"authority")
+    serial = _serial_of(key, names=[])
     # Trust stores need distinct names for distinct clusters, so the name ends with the first digits of the serial.
     name = common_name(f"raftmft HTTPS CA {serial:x}"[:_AUTHORITY_NAME_CHARS])
     begin = parent.not_valid_before_utc
@@ -93,8 +93,8 @@ def period_start(now: datetime) -> datetime:
 
 def issue_https(template: Template) -> IssuedCertificate:
     """Returns the certificate with the derived ECDSA key."""
-    key = derive_key(template.authority.key, f"server {int(template.begin.timestamp())}".encode())
-    return issue_for(template, key, serial_of(key, template.names))
+    key = _derive_key(template.authority.key, f"server {int(template.begin.timestamp())}".encode())
+    return _issue(template, key)
 
 
 def make_rsa_key() -> bytes:
@@ -106,10 +106,10 @@ def issue_rsa(template: Template, pem: bytes) -> IssuedCertificate:
     """Returns the certificate for a key of `make_rsa_key`, which therefore needs no slow validation."""
     key = serialization.load_pem_private_key(pem, password=None, unsafe_skip_rsa_key_validation=True)
     assert isinstance(key, rsa.RSAPrivateKey)
-    return issue_for(template, key, serial_of(key, template.names))
+    return _issue(template, key)
 
 
-def issue_for(template: Template, key: ServerKey, serial: int) -> IssuedCertificate:
+def _issue(template: Template, key: ServerKey) -> IssuedCertificate:
     """Returns the certificate for a key. The same arguments give the same bytes."""
     authority = template.authority
     names = template.names
@@ -124,7 +124,7 @@ def issue_for(template: Template, key: ServerKey, serial: int) -> IssuedCertific
             begin=template.begin - BACKDATED,
             days=NODE_DAYS + BACKDATED.days,
             signer=signer.public_key(),
-            serial=serial,
+            serial=_serial_of(key, names),
         )
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False, enciphers_keys=is_rsa), critical=True)
@@ -135,14 +135,14 @@ def issue_for(template: Template, key: ServerKey, serial: int) -> IssuedCertific
     return IssuedCertificate(certificate_pem(certificate), key_pem(key))
 
 
-def derive_key(parent_key: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:
+def _derive_key(parent_key: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:
     """Derives a P-256 key. The 128 extra bits make the bias of the reduction negligible (FIPS 186-5, A.2.1)."""
     secret = load_key(parent_key).private_numbers().private_value.to_bytes(_P256_BYTES)
     number = int.from_bytes(blake3(secret + purpose, derive_key_context=_KEY_CONTEXT).digest(_P256_BYTES + 128 // 8))
     return ec.derive_private_key(number % (_P256_ORDER - 1) + 1, ec.SECP256R1())
 
 
-def serial_of(key: ServerKey, names: Sequence[x509.GeneralName]) -> int:
+def _serial_of(key: ServerKey, names: Sequence[x509.GeneralName]) -> int:
     """Derives a serial number. Firefox rejects two different certificates of one issuer that have the same one."""
     if isinstance(key, rsa.RSAPrivateKey):
         public = key.public_key().public_bytes(serialization.Encoding.DER, serialization.PublicFormat.PKCS1)

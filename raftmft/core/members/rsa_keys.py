@@ -21,7 +21,7 @@ MAX_LABEL_CHARS = 64
 MAX_SEALED_BYTES = 4096
 RSA_KEYS = "rsa_keys"
 RSA_MIGRATED_MS = "rsa_keys.migrated_ms"
-"""The setting with the time at which an upgraded cluster reached level 14 (cluster/rsa_migration.py)."""
+"""The setting with the time at which an upgraded cluster reached level 14. Only versions 0.5.0 and 0.6.0 read it."""
 
 
 def sealed_rsa_key(settings: ClusterSettings, label: str) -> bytes:

@@ -16,7 +16,6 @@ from dataclasses import replace
 
 import trio
 
-from raftmft.cluster import rsa_migration
 from raftmft.cluster.certificates import IssuedCertificate
 from raftmft.cluster.https_certificates import PERIOD, Template, issue_rsa, make_rsa_key
 from raftmft.core.members.commands import RsaKeyAdd
@@ -77,16 +76,12 @@ class RsaCertificates:
                 return current.rsa.chain_and_key if current.rsa else b""
             if (template := source.template) is None:
                 return b""
-            issued = await self._existing(template) or await self._new_or_previous(template)
+            issued = self._existing(template) or await self._new_or_previous(template)
             return issued.certificate + issued.key
 
-    async def _existing(self, template: Template) -> IssuedCertificate | None:
-        settings = self._state.machine.settings
-        if sealed := sealed_rsa_key(settings, template.label):
-            return issue_rsa(template, self._vault.open(_secret_name(template), sealed))
-        if rsa_migration.applies(settings, template):
-            return await trio.to_thread.run_sync(rsa_migration.issue, template, abandon_on_cancel=True)
-        return None
+    def _existing(self, template: Template) -> IssuedCertificate | None:
+        sealed = sealed_rsa_key(self._state.machine.settings, template.label)
+        return issue_rsa(template, self._vault.open(_secret_name(template), sealed)) if sealed else None
 
     async def _new_or_previous(self, template: Template) -> IssuedCertificate:
         reason = "this member has no quorum"
@@ -97,9 +92,9 @@ class RsaCertificates:
                 await self._epoch.value(RsaKeyAdd(self._me, template.label, sealed))
             except RaftmftError as error:
                 reason = str(error)
-        if issued := await self._existing(template):  # Another member's key may have won.
+        if issued := self._existing(template):  # Another member's key may have won.
             return issued
-        previous = await self._existing(replace(template, begin=template.begin - PERIOD))
+        previous = self._existing(replace(template, begin=template.begin - PERIOD))
         if self._warned_of != template.label:
             self._warned_of = template.label
             log.warning(

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftmft.cluster.certificates import IssuedCertificate, make_authority
+from raftmft.cluster.certificates import make_authority
 from raftmft.cluster.https_certificates import PERIOD, Template, https_authority, period_start
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import CURRENT
 from raftmft.core.members.rsa_keys import MAX_KEYS, sealed_rsa_key
 from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.host.tls_files import alternative_names
@@ -21,7 +21,6 @@ from raftmft.node.listener.rsa_certificate import RsaCertificates
 from tests.support.node.api_world import MEMBERS, World
 
 pytestmark = pytest.mark.slow
-OF_0_4 = b"the certificate of 0.4.0"
 
 
 class Site(World):
@@ -38,7 +37,7 @@ class Site(World):
             ),
         )
 
-    def rise(self, level=RELEASE_0_5):
+    def rise(self, level=CURRENT.newest):
         for member in self.machine.members.list():
             self.ok(c.MemberBoot(member.id, bytes([level]), "1", level))
         self.ok(c.FeatureRaise(level))
@@ -61,8 +60,7 @@ class Site(World):
 
 
 @pytest.fixture
-def site(tmp_path, monkeypatch):
-    monkeypatch.setattr("raftmft.cluster.rsa_migration.issue", lambda _: IssuedCertificate(OF_0_4, b""))
+def site(tmp_path):
     site = Site(tmp_path)
     yield site
     site.machine.close()
@@ -115,23 +113,6 @@ async def test_the_previous_certificate_is_served_until_a_key_can_be_stored(site
         with trio.move_on_after(60):
             await member.run(lambda: discards.append(site.has_quorum))
     assert discards == [True] and await member.chain_and_key() != first
-
-
-async def test_an_upgraded_cluster_keeps_its_certificate_until_the_period_ends(site):
-    site.rise(RELEASE_0_4)
-    assert await site.served() == OF_0_4
-    site.rise()
-    assert await site.served() == OF_0_4 and not site.commands
-    assert key_of(await site.served(periods=1))
-
-
-async def test_a_new_or_restored_cluster_never_derives_a_key(site):
-    with pytest.raises(RaftmftError):
-        await site.served()
-    site.rise(RELEASE_0_4)
-    site.rise()
-    site.ok(c.ClusterPause("a backup of 0.4.0", "s", 1, 1))
-    assert key_of(await site.served())
 
 
 @pytest.mark.parametrize(
