@@ -88,6 +88,15 @@ runs_other_program() {
   grep -qs '^ExecStart=' "$1" && ! grep -Eq '^ExecStart=(/usr/bin/env )?/usr/(lib/raftmft/|bin/raftmft)' "$1"
 }
 
+# "raftmft systemd install" of version 0.6.0 or older has written a unit that overrides the package's, and names a
+# module that no longer exists. Version 0.6.0 has the new module too, so a rollback works.
+update_command_unit() {
+  set -- /etc/systemd/system/raftmft-command@.service
+  if grep -qs 'raftmft[.]node[.]actions[.]keeper' "$1" && ! runs_other_program "$1"; then
+    sed -i 's/raftmft[.]node[.]actions[.]keeper/raftmft.node.egress.supervisor/' "$1"
+  fi
+}
+
 # Prints the files of an installation with pip or of the single file that take precedence over the package.
 overriding_files() {
   for unit in /etc/systemd/system/raftmft.service /etc/systemd/system/raftmft-command@.service \

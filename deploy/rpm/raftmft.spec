@@ -84,6 +84,7 @@ fi
 # This is the only script of the new version that runs after rpm has removed the files of the old one.
 set -e
 @FUNCTIONS@
+update_command_unit
 reload_units
 warn_of_overriding_files
 start_stopped_units

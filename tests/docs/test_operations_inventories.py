@@ -60,7 +60,6 @@ NO_OUTSIDE_DESTINATION = {
     "cli",
     "cluster",
     "gateway",
-    "node/actions",
     "node/egress",
     "node/host",
     "node/keys",

@@ -199,6 +199,22 @@ def test_another_installation_that_overrides_the_package_is_reported(
     assert ("to finish the setup" in done.stdout) != is_reported
 
 
+@pytest.mark.parametrize(
+    ("python", "module"),
+    [
+        ("/usr/lib/raftmft/bin/python", "raftmft.node.egress.supervisor"),
+        ("/opt/raftmft/bin/python", "raftmft.node.actions.keeper"),
+    ],
+)
+def test_an_upgrade_updates_a_command_unit_that_runs_the_packages_files(host: Host, python: str, module: str) -> None:
+    unit = "[Service]\nExecStart=/usr/bin/env {} -I -m {}\nUser=raftmft-command\n"
+    path = host.root / "etc/systemd/system/raftmft-command@.service"
+    host.install(1)
+    write_program(path, unit.format(python, "raftmft.node.actions.keeper"))
+    assert host.install(2).returncode == 0
+    assert path.read_text() == unit.format(python, module)
+
+
 @pytest.mark.parametrize("has_moved", [False, True])
 def test_a_purge_disables_the_service_unless_another_installation_has_taken_over(host: Host, has_moved: bool) -> None:
     host.install(1)

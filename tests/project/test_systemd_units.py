@@ -20,7 +20,7 @@ from raftmft.cli.server.systemd import COMMAND, COMMAND_SOCKET
 from raftmft.cluster.gateway_tls import new_identity
 from raftmft.errors import ConfigError
 from raftmft.gateway import identity
-from raftmft.node.actions import keeper
+from raftmft.node.egress import supervisor
 from raftmft.node.egress.running import SUPERVISOR_SOCKET
 from raftmft.node.host.settings import COMMAND_USER
 from raftmft.node.host.systemd import STOP_EXTRA_S
@@ -76,7 +76,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
 def test_commands_have_a_user_of_their_own_and_only_the_node_starts_them() -> None:
     socket, command = (UNIT.resolve().with_name(name).read_text() for name in (COMMAND_SOCKET, COMMAND))
     assert f"ListenStream={SUPERVISOR_SOCKET}\nSocketUser={service()['User']}\nSocketMode=0600\n" in socket
-    assert f"User={COMMAND_USER}\n" in command and f"-m {keeper.__name__}\n" in command
+    assert f"User={COMMAND_USER}\n" in command and f"-m {supervisor.__name__}\n" in command
 
 
 def test_the_installed_unit_has_the_hosts_directory_and_time_to_stop(tmp_path: Path) -> None:

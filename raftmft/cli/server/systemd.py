@@ -95,12 +95,12 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
     _make_user(COMMAND_USER, DATA_DIR.with_name(COMMAND_USER))
     _hand_over(DataDir(data_dir))
     _select_build()
-    python, *arguments = python_command("-I", "-m", "raftmft.node.actions.keeper")
-    keeper = _launched(str(_stable(Path(python))), *arguments)
+    python, *arguments = python_command("-I", "-m", "raftmft.node.egress.supervisor")
+    supervisor = _launched(str(_stable(Path(python))), *arguments)
     _write(
         {
             SERVICE: unit,
-            COMMAND: _fitted(COMMAND, ExecStart=keeper),
+            COMMAND: _fitted(COMMAND, ExecStart=supervisor),
             COMMAND_SOCKET: _fitted(COMMAND_SOCKET),
             **_scheduled_drill(),
         }

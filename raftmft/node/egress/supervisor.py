@@ -1,7 +1,7 @@
 """Runs one program for a node, and kills its process group when the program exits or the node disconnects or dies.
 
 This is a standalone script that uses only the standard library. The node starts it, or systemd starts it as another
-user. Its standard input is a socket, on which the node sends:
+user. Installed units name this module. Its standard input is a socket, on which the node sends:
 
 1. One byte with four descriptors: the program's stdin, stdout and stderr, and the write end of its stdin.
 2. One line of JSON with the arguments for Popen.

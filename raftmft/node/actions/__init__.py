@@ -1,1 +1,0 @@
-"""Only the entry point that installed systemd units name."""
