@@ -41,7 +41,7 @@ CLUSTER_KEY_SIZE = 32
 MAX_COMMON_NAME_BYTES = 64
 """X.509 limits the number of characters, but some programs count bytes."""
 _MEMBERS_BEGIN = datetime.fromtimestamp(0, timezone.utc)
-"""Members before version 0.5.0 check dates, and must accept a certificate that was issued while a clock was ahead."""
+"""A member's certificate is valid from this time, even if it was issued while a clock was ahead."""
 _DAY = timedelta(days=1)
 _SEAL_VERSION = b"\x01"
 _NONCE_SIZE = 12

@@ -42,14 +42,11 @@ class CopyFlow:
 
 
 class CopyFlows:
-    """The replicator's knowledge of the lines. `lag_bytes(member)` returns what that member has yet to fetch, and
-    `catches_up(member)` whether its version can fetch that across a slow line and report its lag.
-    """
+    """The replicator's knowledge of the lines. `lag_bytes(member)` returns what that member has yet to fetch."""
 
     def __init__(self, meter: LineMeter) -> None:
         self.meter = meter
         self.lag_bytes: Callable[[str], int] = lambda member: 0
-        self.catches_up: Callable[[str], bool] = lambda member: True
         self.to: defaultdict[str, CopyFlow] = defaultdict(CopyFlow)
         self.deferred_at = -math.inf
         self.deferred_total = 0

@@ -63,14 +63,11 @@ def settle(files: CertificateFiles) -> None:
         leftover.unlink(missing_ok=True)
 
 
-def is_due(certificate: bytes, now: datetime, *, may_shorten: bool = True) -> bool:
-    """Returns whether the certificate expires soon, or was issued by a clock that was ahead of `now`.
-
-    Without `may_shorten`, an expiry that is too late is no reason for a renewal.
-    """
+def is_due(certificate: bytes, now: datetime) -> bool:
+    """Returns whether the certificate expires soon, or was issued by a clock that was ahead of `now`."""
     remaining = expires_at(certificate) - now
     expires_too_late = remaining > LIFETIME + BACKDATED
-    return remaining <= RENEW_BEFORE or now < begins_at(certificate) or (may_shorten and expires_too_late)
+    return remaining <= RENEW_BEFORE or now < begins_at(certificate) or expires_too_late
 
 
 def utc(now_ms: int) -> datetime:

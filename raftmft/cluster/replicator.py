@@ -420,7 +420,7 @@ class Replicator:
         lagging, stand_ins = self.flows.meter.map.may_lag(job.targets, others, job.need, job.spare_owners)
         awaited = [member for member in job.targets if member not in lagging] + stand_ins
         # No copy lags if the awaited ones would all be in a protected zone: it may fail right after the put.
-        if not all(map(self.flows.catches_up, lagging)) or job.demand.second_zone(awaited):
+        if job.demand.second_zone(awaited):
             return [], []
         return lagging, stand_ins
 

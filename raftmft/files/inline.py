@@ -140,14 +140,10 @@ class InlineUploads:
         user.new_files_in_a_row = 0 if prepared is None or prepared.target.file else user.new_files_in_a_row + 1
         if prepared is None:
             return None
-        if (
-            prepared.target.file
-            and prepared.needs_note
-            and not await self._lookup.ask(
+        if prepared.target.file and prepared.needs_note:
+            await self._lookup.ask(
                 NoteOverwrite(user.id, Overwritten.of(prepared.target), hides_size=True, fingerprint=b"")
             )
-        ):
-            return None
         if user.overlapping.used and (turn := current_turn()) is not None and not await turn.confirm(prepared.target):
             return await self.open(path, how, mode)
         handle = InlineHandle(prepared.target, path, prepared.max_size, readable=how.read)

@@ -1,7 +1,6 @@
 """Uploads that are published completely or not at all, and never leave a partial upload.
 
 Such an upload asks for the free space before its first byte, so that the client need not send a file that cannot fit.
-Below feature level 13 it has no reservation (write/reservation.py), and asks again whenever it outgrows the answer.
 """
 
 from __future__ import annotations
@@ -77,7 +76,6 @@ class WholeUpload:
         self._failures = parts.failures
         self._announced = size or 0
         self._is_checked_first = is_checked_first or condition is not None or self._announced > MAX_INLINE_BYTES
-        self._space_bytes = MAX_INLINE_BYTES
         self._size = 0
         self._is_open = False
 
@@ -85,7 +83,7 @@ class WholeUpload:
         files = self._files
         if self._is_checked_first:
             try:
-                await self._check(self._announced, self._condition)
+                await self._check()
             except FILE_ERRORS as error:
                 await self._failures.report(UPLOAD, self._path, error)
                 raise
@@ -107,12 +105,6 @@ class WholeUpload:
         self._size += len(data)
         if not offset:
             await announce_size(self._files, self._handle, self._announced)
-        if (
-            self._size > self._space_bytes
-            and not await _is_staged(self._files, self._handle, self._size)
-            and (await self._files.upload_of(self._handle)).reservation is None
-        ):
-            await self._check(self._size, None)
         if not self._files.try_write(self._handle, offset, data):
             await self._files.write(self._handle, offset, data)
 
@@ -157,10 +149,10 @@ class WholeUpload:
         """The handle of the open upload, for other modules of the file layer."""
         return self._handle
 
-    async def _check(self, size: int, condition: Precondition | None) -> None:
+    async def _check(self) -> None:
         path = await self._lookup.resolve(self._path)
-        is_current = self._how.follows_barrier and not self._is_open
-        self._space_bytes = await self._lookup.ask(CheckUpload(self._files.user.id, path, size, condition, is_current))
+        session = self._files.user.id
+        await self._lookup.ask(CheckUpload(session, path, self._announced, self._condition, self._how.follows_barrier))
 
     def _ordinary(self) -> Upload | None:
         handle = self._handle.ordinary if isinstance(self._handle, InlineHandle) else self._handle

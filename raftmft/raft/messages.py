@@ -194,9 +194,7 @@ class Confirmed:
 
 @immutable
 class CommitIndexRequest:
-    """A ReadIndexRequest whose sender has the term confirmed by a majority of the voters with this digest. It is sent
-    only at feature level 8.
-    """
+    """A ReadIndexRequest whose sender has the term confirmed by a majority of the voters with this digest."""
 
     term: int
     question: int
@@ -206,7 +204,7 @@ class CommitIndexRequest:
 @immutable
 class LeaseCall:
     """The leader begins a round of read leases. lease_grants.py explains this message and the next two, which are sent
-    only while `reads.mode` is leased, and therefore only at feature level 8.
+    only while `reads.mode` is leased.
     """
 
     term: int

@@ -12,10 +12,10 @@ so a leader may keep only the latest request of each member.
 A request is itself a confirmation, because it carries the term that its sender had after the read arrived. If the
 sender and the leader form a majority, as in a cluster of three, the leader answers immediately.
 
-In a larger cluster at feature level 8, a follower collects the confirmations itself while it asks the leader. The read
-then takes one round trip instead of two, and costs the leader one message however many voters there are. The leader
-answers at once if both have the same voters, and otherwise runs its own round. If the follower's round is late, as when
-it can reach only the leader, it leaves the rounds to the leader for a while.
+In a larger cluster, a follower collects the confirmations itself while it asks the leader. The read then takes one
+round trip instead of two, and costs the leader one message however many voters there are. The leader answers at once if
+both have the same voters, and otherwise runs its own round. If the follower's round is late, as when it can reach only
+the leader, it leaves the rounds to the leader for a while.
 
 No confirmation has to wait for a sync. A leader of a later term received votes from a majority, each of which was on
 disk before it was sent, and every confirming majority includes one of those voters. It does not matter if a crashed
@@ -89,8 +89,6 @@ class ReadIndex:
         self._engine = engine
         self._confirmations = Confirmations(engine, first)
         self._window = ReadWindow()
-        self.may_confirm_itself: Callable[[], bool] = lambda: False
-        """Whether every member understands a CommitIndexRequest."""
         self.may_ask = True
         """Whether the window has space for another question."""
         # This member's own questions, oldest first.
@@ -177,7 +175,6 @@ class ReadIndex:
             engine.followers_needed > 1
             and engine.member in voters
             and (now := patches.monotonic()) >= self._delegates_until
-            and self.may_confirm_itself()
         ):
             request = CommitIndexRequest(engine.term(), question.number, digest_of(voters))
             engine.outbox.early(leader, request, lost=self.lost)

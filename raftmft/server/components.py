@@ -125,7 +125,7 @@ class Components(MemberComponents):
             self._reloads,
             now_ms,
         )
-        self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
+        self.address = Address(self.settings, self.roster, self.epoch)
         self.logins = Logins(
             self.state, self.epoch, self.me, self.keys.present, lambda user, login: self._limit_waiter.wait(user, login)
         )

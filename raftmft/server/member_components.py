@@ -33,7 +33,7 @@ from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.shortage import Shortage, of_cluster
 from raftmft.coordination.swim import LoadReport
 from raftmft.core.commands import ConfigSet
-from raftmft.core.levels import ENCRYPTION, EXPECTED_FILES, SMALL_FILES
+from raftmft.core.levels import ENCRYPTION, EXPECTED_FILES
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.options import REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
@@ -174,7 +174,6 @@ class MemberComponents:
         journal.await_space = self.full_disk.wait
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(look_at(self.data_dir.path, 0).size)
-        self.replica.reads.may_confirm_itself = lambda: self.state.machine.settings.level >= SMALL_FILES
         self.driver = RaftDriver(
             self.replica,
             lambda member, body: self.links.send(member, RAFT, body),

@@ -21,7 +21,6 @@ from pathlib import Path
 import trio
 
 from raftmft.cluster.certificates import write_file
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.errors import PromisesLost, RaftmftError, first_exception
 from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
@@ -56,13 +55,12 @@ class Incident:
 def restarting_if_diverged(node: Components) -> Iterator[None]:
     """Records the incident if the running node raises Diverged, and requests a restart unless it was stopping.
 
-    Below feature level 14, a fork can go undetected. The member that differs may then be the only one with the newer
-    files, so it only stops.
+    While a fork can go undetected, the member that differs may be the only one with the newer files, so it only stops.
     """
     try:
         yield
     except* Diverged as group:
-        if not node.settings.heal or node.state.machine.settings.level < RELEASE_0_5:
+        if not node.settings.heal or not node.state.machine.settings.detects_forks:
             raise
         error = first_exception(group)
         assert isinstance(error, Diverged)

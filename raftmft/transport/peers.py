@@ -92,7 +92,7 @@ class Peers:
             loop = asyncio.get_running_loop()
             try:
                 if not self.is_usable(member):
-                    raise ConnectionError("it is not linked, or runs an older version")
+                    raise ConnectionError("it is not linked")
                 if connection is not None and loop.time() < connection.dial_failed_at + REDIAL_AFTER_S:
                     raise ConnectionError("the last attempt has just failed")
                 connection = OutgoingConnection(member, operation, lambda: self.view, self._context(is_server=False))

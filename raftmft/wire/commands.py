@@ -4,7 +4,7 @@ An envelope is the msgpack array [VERSION, kind, id, acked_below, fields]. `kind
 `id` is nil or [member, epoch, seq], and `fields` lists the command's fields in declaration order. Nested values are
 also arrays of their fields. Both encoding and decoding check every value against its field's annotation, because a
 command that members cannot decode must never reach the log. An outcome is [VERSION, index, value, nil or [code, text]].
-From feature level 14, an envelope with a predecessor has [acked_below, after] in the place of `acked_below`.
+An envelope with a predecessor has [acked_below, after] in the place of `acked_below`.
 
 The codec of a class is built from its annotations when it is first used. Every member decodes every entry, so one loop
 checks all fields of a value, and only nested values cost further calls. A command that needs another field is a new

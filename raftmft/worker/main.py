@@ -185,7 +185,6 @@ class Worker:
         """
         connections = self._connections
         assert connections is not None and self._receiver is not None and self._writer is not None
-        self._writer.stores_pieces = settings.stores_pieces
         self._receiver.deduplicates = settings.deduplicates_copies
         self._keys.go_by(settings.content_keys, encrypts=settings.encrypts)
         connections.inline.is_on = settings.has_inline_uploads

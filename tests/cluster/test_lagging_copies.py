@@ -105,13 +105,6 @@ async def test_a_slow_link_that_keeps_up_gets_its_copies_unless_repair_is_using_
     assert network.routes == {"cb": 1, "c": 2}
 
 
-async def test_uploads_wait_for_a_member_whose_version_cannot_catch_up(autojump_clock):
-    network = Network(b=SLOW, c=NEAR)
-    network.replicator.flows.catches_up = lambda member: member != "b"
-    await network.upload(40, window=1)
-    assert network.routes == {"cb": 40} and network.replicator.counts["held_up"]
-
-
 async def test_without_the_near_member_uploads_wait_for_the_slow_one_beyond_the_usual_deadline(autojump_clock):
     network = Network(b=SLOW, c=NEAR)
     network.alive.remove("c")

@@ -14,6 +14,7 @@ from raftmft.core import commands as c
 from raftmft.core import levels
 from raftmft.core.levels import BASELINE, ENCRYPTION, LEVELS, Features, Level
 from raftmft.core.machine.state_machine import CommittedEntry, Machine
+from raftmft.core.members.rsa_keys import RSA_MIGRATED_MS
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
 from raftmft.wire.commands import decode_outcome, encode_outcome
@@ -63,6 +64,17 @@ def tables(machine: Machine) -> set[str]:
 def test_a_cluster_begins_with_the_first_level(world: World) -> None:
     assert world.machine.settings.level == BASELINE
     assert levels.CURRENT.newest == LEVELS[-1].number, "what this program knows"
+
+
+@pytest.mark.parametrize("steps", [[levels.RELEASE_0_5], [levels.RELEASE_0_4, levels.RELEASE_0_5]])
+def test_only_an_upgraded_cluster_records_when_it_got_stored_rsa_keys(world: World, steps: list[int]) -> None:
+    for level in steps:
+        for member in MEMBERS:
+            world.ok(c.MemberBoot(member.id, bytes([level]), "1", level))
+        world.ok(c.FeatureRaise(level))
+    assert bool(world.machine.settings.get(RSA_MIGRATED_MS, 0)) == (len(steps) > 1)
+    world.ok(c.ClusterPause("a backup", "s", 1, 1))
+    assert not world.machine.settings.get(RSA_MIGRATED_MS, 0)
 
 
 def test_the_level_rises_only_when_all_members_support_it(tmp_path: Path) -> None:

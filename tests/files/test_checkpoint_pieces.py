@@ -114,10 +114,11 @@ def test_resuming_and_writing_out_of_order_store_nothing_again(play):
     play(scenario)
 
 
-def test_a_partial_upload_from_an_earlier_level_becomes_the_first_piece(play):
+def test_a_partial_upload_from_an_earlier_release_becomes_the_first_piece(play, monkeypatch):
     async def scenario(sender):
-        sender.cluster.nodes[0].writer.stores_pieces = False
-        await sender.grow(1000, 3)
+        with monkeypatch.context() as patch:
+            patch.setattr(sender.upload.table, "next_piece_start", lambda *_: 0)  # each checkpoint has the whole slot
+            await sender.grow(1000, 3)
         old = sender.partial()
         await sender.connect(1)
         await sender.grow(1000)

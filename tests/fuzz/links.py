@@ -189,7 +189,7 @@ class Node:
     async def finish(self) -> None: ...
 
     def ended(self, end: End) -> None:
-        encode_envelope(Envelope(c.ReadEnd((end.for_level_5,))))
+        encode_envelope(Envelope(c.ReadReport((end[:],))))
 
     # Logins
     def known_as(self, user: str) -> str:

@@ -288,12 +288,11 @@ def test_an_expired_read_fails_once(follower: Bench) -> None:
 # --- a follower that has the term confirmed itself --------------------------------------------------------------------
 @pytest.fixture
 def one_of_five() -> Iterator[Bench]:
-    """As `follower`, in a cluster of five at feature level 8."""
+    """As `follower`, in a cluster of five."""
     made = Bench(ids=FIVE)
     with patches.use_clock(lambda: made.now):
         made.start().tell("a", AppendEntries(3, 11, 1, 0, NO_OPS))
         made.replica.apply()
-        made.replica.reads.may_confirm_itself = lambda: True
         yield made
 
 
@@ -340,12 +339,6 @@ def test_a_follower_falls_back_to_the_leader_if_its_own_round_is_late(one_of_fiv
     assert not told, "that reply was never confirmed"
     one_of_five.tell("a", ReadIndexReply(3, again.question, 11))
     assert told == [11]
-
-
-def test_below_feature_level_8_a_follower_only_asks_the_leader(one_of_five: Bench) -> None:
-    one_of_five.replica.reads.may_confirm_itself = lambda: False
-    asked(one_of_five)
-    assert [(to, type(message)) for to, message in one_of_five.tick()] == [("a", ReadIndexRequest)]
 
 
 # --- overlapping rounds -----------------------------------------------------------------------------------------------

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
@@ -88,8 +87,8 @@ def test_a_damaged_record_is_reported(data_dir, caplog):
     assert "is damaged" in caplog.text
 
 
-def test_the_state_is_kept_while_older_members_could_hide_a_fork(data_dir):
-    state = SimpleNamespace(machine=SimpleNamespace(settings=SimpleNamespace(level=RELEASE_0_4)))
+def test_the_state_is_kept_while_a_fork_could_go_undetected(data_dir):
+    state = SimpleNamespace(machine=SimpleNamespace(settings=SimpleNamespace(detects_forks=False)))
     node = SimpleNamespace(settings=SimpleNamespace(heal=True), state=state, data_dir=data_dir)
     with pytest.RaisesGroup(Diverged), restarting_if_diverged(node):
         raise Diverged("the rows differ")

@@ -22,7 +22,7 @@ from raftmft.cluster.renewing import utc
 from raftmft.cluster.succession import succeed
 from raftmft.cluster.tls import PeerTlsStream
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import CURRENT
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import Seed
@@ -96,7 +96,6 @@ class World:
         self.random = random.Random(seed)
         self.now_ms = START_MS
         self.log = list[CommittedEntry]()
-        self.level = RELEASE_0_4 if seed % 3 == 2 else RELEASE_0_5
         created = utc(START_MS + ERRORS_MS[(seed + 4) % len(ERRORS_MS)])
         authority = certs.make_authority("files", now=created)
         issued = {name: certs.issue_member(authority, name, now=created) for name in (*"abc", "removed", "revoked")}
@@ -107,9 +106,9 @@ class World:
         sealed = certs.seal(KEY, AUTHORITY_KEY, authority.key)
         self.commit(c.Bootstrap("files", CLUSTER, specs, "ssh-ed25519 AAAA", b"host", sealed))
         for name in issued:
-            self.commit(c.MemberBoot(name, b"n", "1", self.level))
+            self.commit(c.MemberBoot(name, b"n", "1", CURRENT.newest))
         for command in (
-            c.FeatureRaise(self.level),
+            c.FeatureRaise(CURRENT.newest),
             c.MemberRemove("removed"),
             c.CertRevoke(issued["revoked"].fingerprint),
         ):
@@ -149,8 +148,6 @@ class World:
         for member, error_ms in zip(self.members, errors_ms, strict=True):
             member.error_ms = error_ms
         await self._settle()
-        if self.level < RELEASE_0_5:
-            assert all(self._is_valid(member.issued(), 29) for member in self.members), "version 0.4.0 would refuse it"
 
     async def _outage(self) -> None:
         self.now_ms += self.random.choice((31, 91, 1000, 4000)) * DAY_MS
@@ -191,7 +188,7 @@ class World:
         for member in self.members:
             assert self._is_valid(member.authority.for_ports()), "clients would refuse the CA"
             days_left = (certs.expires_at(member.issued().certificate) - utc(self.now_ms)).days
-            assert days_left >= 30 and (days_left <= 91 or self.level < RELEASE_0_5), "a wrong date was kept"
+            assert 30 <= days_left <= 91, "a wrong date was kept"
 
     async def _check_exclusion(self) -> None:
         """An excluded key opens no link, even for a successor that it endorses and that the current CA has signed."""
@@ -203,10 +200,9 @@ class World:
                 host = hello.LocalIdentity.load(name, CLUSTER, self._write("host", authority, shown), hello.nobody_else)
                 assert not await _links(host, member.roster.directory, member), f"an old key of {name} opened a link"
 
-    def _is_valid(self, issued: certs.IssuedCertificate, for_days: int = 0) -> bool:
+    def _is_valid(self, issued: certs.IssuedCertificate) -> bool:
         now = utc(self.now_ms)
-        until = utc(self.now_ms + for_days * DAY_MS)
-        return certs.begins_at(issued.certificate) <= now and until < certs.expires_at(issued.certificate)
+        return certs.begins_at(issued.certificate) <= now < certs.expires_at(issued.certificate)
 
     def _write(
         self, name: str, authority: certs.IssuedCertificate, issued: certs.IssuedCertificate

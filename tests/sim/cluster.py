@@ -51,8 +51,6 @@ class Cluster(World):
         self.late = 0.05
         self.late_by_s = 0.4
         self.sync_times_s: tuple[float, ...] = (0.0002, 0.0005, 0.004, 0.03)
-        self.level_8_share = 0.75
-        """How often a process knows that the cluster is at feature level 8. The others have not applied that yet."""
         self.is_healed = self.is_paced = False
         self.is_leased = is_leased
         self.last_writes: dict[int, int] = {}

@@ -127,8 +127,6 @@ class Member:
         self.syncing = None
         self._woken = False
         self.stall_s = 0.0
-        is_at_level_8 = cluster.rng.random() < cluster.level_8_share
-        self.replica.reads.may_confirm_itself = lambda: is_at_level_8
         if self.replica.reads._last_asked % 2:  # a random number
             self.replica.reads._window = WideWindow()
         if cluster.is_leased:

@@ -24,11 +24,10 @@ CLIENT_TURN_S = 0.001
 
 @contextmanager
 def running(seed: int, size: int) -> Iterator[Cluster]:
-    """Yields a cluster at feature level 8 whose members are all ready, with a reliable network and fast disks."""
+    """Yields a cluster whose members are all ready, with a reliable network and fast disks."""
     cluster = Cluster(seed, size, loss=0.0, repeat=0.0)
     cluster.late = 0.0
     cluster.sync_times_s = (0.0005, 0.001)
-    cluster.level_8_share = 1.0
     with patches.use_clock(lambda: cluster.now), small_bounds():
         for member in cluster.members.values():
             member.start()

@@ -6,7 +6,6 @@ import pytest
 
 from raftmft.cluster import certificates
 from raftmft.cluster.renewing import utc
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.node.members.rollover import DAY_MS
 from tests.sim.certificates import START_MS, World
 from tests.support.steady_clock import steady_clock  # noqa: F401
@@ -14,7 +13,7 @@ from tests.support.steady_clock import steady_clock  # noqa: F401
 pytestmark = pytest.mark.slow
 
 SEED = 14
-"""Its cluster is at the level of 0.4.0, and was created with a clock that was 20 years ahead."""
+"""Its cluster was created with a clock that was 20 years ahead."""
 
 
 async def test_members_connect_with_certificates_that_are_not_valid_yet_and_renew_them(
@@ -26,6 +25,6 @@ async def test_members_connect_with_certificates_that_are_not_valid_yet_and_rene
     with monkeypatch.context() as patch:
         patch.setattr(certificates, "_MEMBERS_BEGIN", utc(START_MS + 7299 * DAY_MS))  # as 0.4.0 dates them
         world = World(tmp_path, SEED)
-    assert world.level == RELEASE_0_4 and are_valid() == {False}
+    assert are_valid() == {False}
     await world._check_recovery()
     assert are_valid() == {True}

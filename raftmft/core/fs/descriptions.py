@@ -55,8 +55,8 @@ class Descriptions:
             raise not_found(path)
         return found
 
-    def space_for_upload(self, session: int, path: Path, size: int, condition: Precondition | None) -> int:
-        """Checks an upload's precondition and size in advance, and returns the largest size that the quota allows.
+    def check_upload(self, session: int, path: Path, size: int, condition: Precondition | None) -> None:
+        """Checks an upload's precondition and size in advance.
 
         Rights are left to the open, whose refusal takes precedence. Everything is checked again at the publication.
         """
@@ -69,7 +69,7 @@ class Descriptions:
             visitors.check_size(principal, size)
         resolved, entry = self._look(principal, path, follow=True)
         if resolved.kind == DIRECTORY or not resolved.rights & (WRITE | OVERWRITE):
-            return MAX_FILE_SIZE
+            return
         profile = self._namespace.profiles.of(principal.user)
         check_name(profile, resolved.name)
         check_size(profile, size)
@@ -83,7 +83,6 @@ class Descriptions:
         check_space(Space(quota, size, int(resolved.kind != FILE), saved, replaced))
         if condition is not None:
             preconditions.check(condition, entry)
-        return quota.largest_size(saved=saved, replaced=replaced) if quota.quota_bytes else MAX_FILE_SIZE
 
     def _look(self, principal: Principal, path: Path, *, follow: bool) -> tuple[Resolved, StatEntry | None]:
         looked = (

@@ -6,7 +6,7 @@ digest of each command's encoded outcome, the time, the counters and the head of
 clock. It costs about a microsecond per command regardless of the state's size, but reveals a difference only once that
 difference affects an outcome or an audit record. Other differences are found by a digest of rows, which is computed in
 a thread, on a reader that is pinned at the point. It covers a slice of each table (row_slices.py). Below feature level
-13, it must cover all rows, and is computed only as often as `DigestSchedule` allows.
+13, there are no slices, and only the chain is compared.
 
 Members send each other their digests as *claims*. A member stops if its digest differs from the one that more than half
 of the voters share. If no digest has a majority (two against two, or one against one while the third member is down),
@@ -24,9 +24,6 @@ POINT_EVERY = 10_000
 KEPT_POINTS = 8
 """The number of claims kept per member. A claim that arrives more points late than this is not compared."""
 MAX_MEMBERS = 256
-DUTY = 50
-"""Digests of all rows may use at most 1/DUTY of the elapsed time."""
-MAX_STRIDE = 1 << 20
 _DIGESTS = ("outcomes", "rows")
 
 
@@ -132,34 +129,3 @@ def _value(claim: DigestClaim, what: str) -> bytes:
 def is_catching_up(point: int, committed: int) -> bool:
     """Returns True if a later point is already committed. A digest of rows would then only slow the member down."""
     return committed // POINT_EVERY > point // POINT_EVERY
-
-
-class DigestSchedule:
-    """Chooses the points at which to compute a digest of all rows, based on how long the last one took.
-
-    Members differ in speed, and only digests of the same point can be compared. The chosen points are therefore the
-    multiples of a stride that doubles and halves, so that a slow member's points are a subset of a fast member's.
-    """
-
-    def __init__(self) -> None:
-        self.stride = 1
-        self._began_s = float("-inf")
-        self._took_s = 0.0
-
-    def is_due(self, point: int, now_s: float) -> bool:
-        """Returns whether to compute a digest at `point`."""
-        if (point // POINT_EVERY) % self.stride:
-            return False
-        elapsed_s = now_s - self._began_s
-        interval_s = DUTY * self._took_s
-        if elapsed_s < interval_s:
-            self.stride = min(2 * self.stride, MAX_STRIDE)
-            return False
-        if elapsed_s > 4 * interval_s:  # half the stride then still leaves twice the interval
-            self.stride = max(1, self.stride // 2)
-        return True
-
-    def ended(self, began_s: float, took_s: float) -> None:
-        """Records the start time and duration of a completed digest."""
-        self._began_s = began_s
-        self._took_s = took_s

@@ -137,6 +137,11 @@ class Machine(Domains):
         """The key columns of each table that members compare at the current feature level."""
         return self._known.tables(self.settings.level)
 
+    @property
+    def has_row_slices(self) -> bool:
+        """Whether the state has the cursors that a digest of rows needs (row_slices.py)."""
+        return self.settings.level >= levels.RELEASE_0_4
+
     def digest(self) -> str:
         """Returns the hex SHA-256 of the whole state. See `database.digest` for its properties and cost."""
         return database.digest(self._db, self._known)

@@ -121,4 +121,4 @@ class PullScheduler:
                 await self._epoch.execute(PullBegin(job.name, self.choose_member(job), next_ms))
             return now  # the end of the run may add a retry
 
-        await self._timetable.visit_due(now, visit, level=self._machine.settings.level)
+        await self._timetable.visit_due(now, visit)

@@ -111,7 +111,7 @@ class RuleScheduler:
         if machine.waits.overdue(now):
             await self._epoch.execute(EventsTimeOut())
         if machine.rules.has(SCHEDULE):
-            await self._timetable.visit_due(now, partial(self._start_run, now), level=machine.settings.level)
+            await self._timetable.visit_due(now, partial(self._start_run, now))
         else:
             self._timetable.clear()
         await self._report([*self._deaths(dead_members(self._dead())), *self._backup_problems(now)], Walk())

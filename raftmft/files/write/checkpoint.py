@@ -207,8 +207,7 @@ class Checkpoints:
                 if covered <= 0 or covered == slot.stable:
                     continue
                 length = covered
-            may_be_piece = upload.writer.stores_pieces and self.are_made
-            start = upload.table.next_piece_start(number, slot.stable, length) if may_be_piece else 0
+            start = upload.table.next_piece_start(number, slot.stable, length) if self.are_made else 0
             slot.is_dirty = length < len(slot.buffer)
             slot.stable = length
             upload.saves.begin(number, bytes(slot.buffer[:length]), None, start)
@@ -259,7 +258,7 @@ class Checkpoints:
                     end = self._slots_end - CHUNK_SIZE
                     self._written_at = self._last_slot_at
                 else:
-                    await self.store_copies(only_prefix=upload.writer.stores_pieces)
+                    await self.store_copies(only_prefix=True)
                 await self._saved_up_to(end)
             await self._commit(with_tail and self._stored_prefix() < end, is_asked)
             if time.monotonic() - began >= TICK_S:

@@ -73,8 +73,6 @@ class ChunkWriter:
         self._next_sync: asyncio.Task[None] | None = None
         self.in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
         self.outbox = Outbox()
-        self.stores_pieces = False
-        """Whether checkpoints may store a slot in pieces (pieces.py)."""
 
     def stored_form(self, data: Buffer) -> bytes:
         """Returns a small chunk as it would be stored. It runs on the event loop."""

@@ -19,7 +19,6 @@ from typing import TypeVar, TypeVarTuple
 import trio
 
 from raftmft.core.fs.reference_log import Cursor, LogGap, ReferenceLogDamaged
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.machine.database import discard
 from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import Cause, InvalidContent, cause_of, describe, log_sql_error
@@ -88,8 +87,6 @@ class ReferenceCounts:
     @property
     def obstacle(self) -> str:
         """Why the counts can be neither used nor built, or ""."""
-        if self._machine.settings.level < RELEASE_0_4:
-            return f"reference counts need feature level {RELEASE_0_4}; see raftmft member list"
         if self.is_distrusted:
             return "an audit has found wrong reference counts; run raftmft gc rebuild"
         if not self._is_running:
@@ -311,10 +308,7 @@ class ReferenceCounts:
         cursor = tally.progress.cursor
         if self.head().seq - cursor.seq >= BACKLOG_ROWS:
             return True
-        machine = self._machine
-        return (
-            machine.settings.level >= RELEASE_0_5 and machine.browser.contents.log_bytes_after(cursor) >= BACKLOG_BYTES
-        )
+        return self._machine.browser.contents.log_bytes_after(cursor) >= BACKLOG_BYTES
 
     def _wake(self, *_: object) -> None:
         self._applied.set()

@@ -27,13 +27,10 @@ dead has lost them. A member that stores content of its own counts as having ses
 The argument needs a committed *session* before a chunk is stored, but no committed open. It therefore covers a staged
 upload, which the state never lists. If its member was not asked, its session either had ended, and can publish nothing,
 or began after step 3, like any later upload. If its member was asked and no longer reported the chunk, then its publish
-command was never proposed, had been decided, or had lost its session. The second barrier reveals a success. Staging
-needs feature level 14, so every member that sweeps knows that command.
+command was never proposed, had been decided, or had lost its session. The second barrier reveals a success.
 
 A backup protects the chunks of its copy of the state in the same way (features/backup/run.py): its coordinator counts
 as having sessions, and reports what it still has to send.
-
-Only members that implement this protocol answer, and no pass runs below feature level 2.
 
 No pass runs while a restored cluster is paused (core/pause.py). The argument above assumes that the state knows every
 file, and a restored state does not know those that are newer than its backup. Nor does one side of a fork
@@ -56,7 +53,6 @@ from raftmft.core import commands as c
 from raftmft.core.command import Frees
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.fs.reference_log import all_changes
-from raftmft.core.levels import ENCRYPTION, RELEASE_0_4
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import Manifest
@@ -297,7 +293,6 @@ class Sweeper:
         return (
             bool(len(self._storage) or self._counts.queue.length)
             and settings.is_bootstrapped
-            and settings.level >= ENCRYPTION
             and not self.is_paused
             and not self.has_fork()
         )
@@ -328,7 +323,7 @@ class Sweeper:
             try:
                 dropped = await self._look_at_queue(names)
             except CountsUnavailable as obstacle:
-                if str(obstacle) != self._obstacle and self._state.machine.settings.level >= RELEASE_0_4:
+                if str(obstacle) != self._obstacle:
                     log.warning("garbage collection reads all files for now: %s", obstacle)
                 self._obstacle = str(obstacle)
                 return await self._full_sweep(names)
@@ -437,11 +432,10 @@ class Sweeper:
     async def _mark(self) -> Marks:
         """Marks all chunks that the state references.
 
-        A long read transaction delays checkpoints, so it is used only if the log of references is missing or fails.
+        A long read transaction delays checkpoints, so it is used only if the log of references fails.
         """
-        if self._state.machine.settings.level >= RELEASE_0_4:
-            with suppress(RaftmftError):
-                return await self._mark_with(self._mark_changes)
+        with suppress(RaftmftError):
+            return await self._mark_with(self._mark_changes)
         return await self._mark_with(self._mark_contents)
 
     async def _mark_with(self, mark: Callable[[Marks], list[bytes]]) -> Marks:

@@ -8,7 +8,6 @@ from pathlib import Path
 import trio
 
 from raftmft.core.commands import KeyExported
-from raftmft.core.levels import FULL_BACKUPS
 from raftmft.core.outcome import Code
 from raftmft.core.settings import ClusterSettings
 from raftmft.errors import RaftmftError
@@ -28,9 +27,8 @@ async def record_key_exports(me: str, data_dir: DataDir, settings: ClusterSettin
     """Proposes a command for each receipt (node/host/export_receipts.py), and then deletes it. Runs until cancelled."""
     while True:
         try:
-            if settings.level >= FULL_BACKUPS:
-                for path in await trio.to_thread.run_sync(list_receipts, data_dir, abandon_on_cancel=True):
-                    await _record(path, me, settings, epoch)
+            for path in await trio.to_thread.run_sync(list_receipts, data_dir, abandon_on_cancel=True):
+                await _record(path, me, settings, epoch)
         except (RaftmftError, OSError) as error:
             note_error(error)
             log.info("a key export cannot be recorded yet: %s", error)

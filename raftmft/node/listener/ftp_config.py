@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from raftmft.core.gateways.session_reuse import requiring
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import (
     FTP_ACTIVE_KEY,
@@ -23,9 +22,8 @@ def ftp_config(settings: Settings, machine: Machine, listen: str) -> FtpConfig:
     """Returns the current settings. `listen` is the IP address to which the FTP ports are bound."""
     options = machine.options
     gateways = machine.gateways.all()
-    lenient = [gateway.name for gateway in gateways if not requiring(gateway, gateways)]
     return FtpConfig(
-        lenient_gateways=lenient if machine.settings.level >= RELEASE_0_5 else None,
+        lenient_gateways=[gateway.name for gateway in gateways if not requiring(gateway, gateways)],
         listen=listen,
         passive_ports=settings.ftp_passive_ports,
         advertise=settings.ftp_advertise,

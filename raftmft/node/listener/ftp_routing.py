@@ -7,7 +7,6 @@ from typing import NamedTuple, Protocol
 
 from raftmft.coordination.routing import SERVING
 from raftmft.core.identity.credentials.bans import covers, parse_host
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.core.options import FTP_PLAIN_KEY, FTP_ROUTING_KEY, ON
 from raftmft.node.host.settings import Settings
 from raftmft.node.listener.https_certificate import ServedCertificate
@@ -62,8 +61,6 @@ class FtpRouting:
             return Unavailable(NO_QUORUM, is_brief=True)
         if mine is None or not mine.joined or not node.workers.live or self._certificate() is None:
             return Unavailable("this node is starting; try again in a moment", is_brief=True)
-        if node.state.machine.settings.level < PULL_JOBS:
-            return Unavailable("FTPS begins to work when all members of the cluster are upgraded", is_brief=True)
         return None
 
     def refusal(self) -> str:
@@ -98,9 +95,4 @@ class FtpRouting:
     def _is_on(self) -> bool:
         """Workers get their FTP settings only when the first epoch has begun."""
         machine = self._node.state.machine
-        return bool(
-            self.audience
-            and self._node.epoch.begun.is_set()
-            and machine.settings.level >= RELEASE_0_4
-            and machine.options.get(FTP_ROUTING_KEY) == ON
-        )
+        return bool(self.audience and self._node.epoch.begun.is_set() and machine.options.get(FTP_ROUTING_KEY) == ON)

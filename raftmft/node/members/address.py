@@ -10,10 +10,8 @@ The zone in the settings is the one that the host reports when it joins. It appl
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 
 from raftmft.core.commands import MemberSet, MemberZone
-from raftmft.core.levels import ENCRYPTION
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.host.settings import Settings
@@ -31,11 +29,10 @@ LOOK_EVERY_S = 0.5
 class Address:
     """Keeps this member's entry in the member list consistent with the host's settings."""
 
-    def __init__(self, settings: Settings, roster: Roster, epoch: Epoch, level: Callable[[], int]) -> None:
+    def __init__(self, settings: Settings, roster: Roster, epoch: Epoch) -> None:
         self._settings = settings
         self._roster = roster
         self._epoch = epoch
-        self._level = level
 
     def is_stale(self) -> bool:
         """Returns whether the member list has a different address or port for this member."""
@@ -73,7 +70,7 @@ class Address:
                 except RaftmftError as error:
                     note_error(error)
                     log.warning("cannot register the new address with the cluster yet: %s", error)
-            if must_register_zone and row is not None and self._level() >= ENCRYPTION:
+            if must_register_zone and row is not None:
                 try:
                     await self._epoch.value(MemberZone(row.id, here.zone, is_first=not here.enforce_zone))
                     must_register_zone = False

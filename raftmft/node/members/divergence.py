@@ -12,20 +12,17 @@ from __future__ import annotations
 
 import logging
 import sqlite3
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, Protocol
 
 import trio
 
-from raftmft.core.levels import RELEASE_0_4
-from raftmft.core.machine.database import digest, open_reader
+from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.divergence import (
     DigestClaim,
     DigestComparison,
     DigestMismatch,
-    DigestSchedule,
     is_catching_up,
 )
 from raftmft.core.machine.row_slices import Tables, digest_slices
@@ -38,7 +35,7 @@ from raftmft.wire.digests import decode_claims, encode_claims
 
 log = logging.getLogger(__name__)
 
-# The kinds of control message that carry digests. Releases up to 0.4.0 ignore IDLE_DIGESTS.
+# The kinds of control message that carry digests.
 DIGESTS = "digests"
 IDLE_DIGESTS = "idle-digests"
 
@@ -77,12 +74,12 @@ class Diverged(RaftmftError):
 
 
 class _PinnedState(NamedTuple):
-    """An open read transaction on the state at the claim's point. `sliced` is as for `_timed_digest`."""
+    """An open read transaction on the state at the claim's point."""
 
     comparison: DigestComparison
     claim: DigestClaim
     reader: sqlite3.Connection
-    sliced: Tables | None
+    tables: Tables
 
 
 class Divergence:
@@ -94,7 +91,6 @@ class Divergence:
         self._raft = raft
         self._links = links
         self._comparison = DigestComparison(me)
-        self._schedule = DigestSchedule()
         self._idle = DigestComparison(me, kept_points=1)
         self._comparisons = {DIGESTS: self._comparison, IDLE_DIGESTS: self._idle}
         self._seen_index = 0
@@ -132,24 +128,22 @@ class Divergence:
         claim = DigestClaim(point, chain)
         self._comparison.add(self._me, claim)
         self._news.set()
-        if self._pinned is not None or is_catching_up(point, self._raft.status().commit_index):
-            return
-        machine = self._state.machine
-        sliced = machine.tables if machine.settings.level >= RELEASE_0_4 else None
-        if sliced is not None or self._schedule.is_due(point, trio.current_time()):
-            self._pin(self._comparison, claim, sliced)
+        if self._can_pin() and not is_catching_up(point, self._raft.status().commit_index):
+            self._pin(self._comparison, claim)
+
+    def _can_pin(self) -> bool:
+        return self._pinned is None and self._state.machine.has_row_slices
 
     def _compare_if_idle(self) -> None:
         machine = self._state.machine
         now = trio.current_time()
         is_due = machine.applied == self._seen_index and now - self._idle_digest_at >= IDLE_EVERY_S
         self._seen_index = machine.applied
-        is_possible = self._pinned is None and machine.settings.level >= RELEASE_0_4
-        if is_possible and (is_due or self._idle.is_awaited(machine.applied)):
+        if self._can_pin() and (is_due or self._idle.is_awaited(machine.applied)):
             self._idle_digest_at = now
-            self._pin(self._idle, DigestClaim(machine.applied, machine.chain), machine.tables)
+            self._pin(self._idle, DigestClaim(machine.applied, machine.chain))
 
-    def _pin(self, comparison: DigestComparison, claim: DigestClaim, sliced: Tables | None) -> None:
+    def _pin(self, comparison: DigestComparison, claim: DigestClaim) -> None:
         """Holds the current rows in a read transaction, so that `_digest_rows` can add their digest to the claim."""
         try:
             reader = open_reader(self._state.machine.path)
@@ -158,7 +152,7 @@ class Divergence:
         except (sqlite3.Error, RaftmftError) as error:
             self._log_failed_digest(claim.point, error)
             return
-        self._pinned = _PinnedState(comparison, claim, reader, sliced)
+        self._pinned = _PinnedState(comparison, claim, reader, self._state.machine.tables)
         self._has_pinned.set()
 
     # --- background tasks ---------------------------------------------------------------------------------------------
@@ -211,25 +205,15 @@ class Divergence:
             await self._has_pinned.wait()
             self._has_pinned = trio.Event()
             assert self._pinned is not None
-            comparison, claim, reader, sliced = self._pinned
-            began = trio.current_time()
-            took_s = 0.0
+            comparison, claim, reader, tables = self._pinned
             try:
                 # Cancellation waits for the thread, because it is using the reader.
-                rows, took_s = await trio.to_thread.run_sync(_timed_digest, reader, sliced, limiter=self._limiter)
+                rows = await trio.to_thread.run_sync(digest_slices, reader, tables, limiter=self._limiter)
             except sqlite3.Error as error:
                 self._log_failed_digest(claim.point, error)
                 continue
             finally:
                 self._pinned = None
                 reader.close()
-                self._schedule.ended(began, took_s)
             comparison.add(self._me, DigestClaim(claim.point, claim.chain, rows))
             self._news.set()
-
-
-def _timed_digest(reader: sqlite3.Connection, sliced: Tables | None) -> tuple[bytes, float]:
-    """Returns the digest of the slices of these tables, or of all rows, and its CPU seconds. Runs in a thread."""
-    began = time.thread_time()
-    rows = bytes.fromhex(digest(reader)) if sliced is None else digest_slices(reader, sliced)
-    return rows, time.thread_time() - began

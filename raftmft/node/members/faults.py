@@ -21,7 +21,6 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
@@ -64,8 +63,6 @@ def why_not(facts: StatusFacts, member: str, kind: str = KILL) -> str:
 
 def why_not_zone(facts: StatusFacts, zone: str) -> str:
     """Returns why the cluster cannot currently tolerate the loss of this zone, or "" if it can."""
-    if older := sorted(one.name for one in facts.members if one.joined and one.supports < RELEASE_0_6):
-        return f"every member needs version 0.6.0 or later, so upgrade {', '.join(older)}"
     return _why_unwell(facts) or facts.model.zone_obstacle(zone)
 
 
@@ -124,8 +121,6 @@ class Faults:
 
     async def begin(self, member: str, kind: str, seconds: int) -> str:
         """Asks a member to inject a fault. Returns its reason for refusing, or "" if the fault is about to begin."""
-        if kind == SLOW_DISK and kind not in (await self.standing(member))["kinds"]:
-            return "its version does not have this fault, so upgrade it to 0.5.0 or later"
         order = {"kind": kind, "seconds": seconds}
         if member == self._me:
             return await self._begin(member, order)

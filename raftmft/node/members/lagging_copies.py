@@ -18,7 +18,6 @@ from raftmft.cluster.replicator import Replicator
 from raftmft.cluster.tls import PeerTlsStream
 from raftmft.coordination.copy_lag import LagMeter, RepairState
 from raftmft.coordination.lines import map_lines
-from raftmft.core.command import RELEASE_0_5
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.members.view import ClusterView
@@ -74,7 +73,6 @@ class LaggingCopies:
         self._reported_slow: frozenset[str] = frozenset()
         self.own = LagMeter()
         self._flows.lag_bytes = self._lag_bytes
-        self._flows.catches_up = self._catches_up
         self._meter.loop_lag_s = self._loop_lag_s
         links.handle(NOTICE, self._noticed)
 
@@ -111,10 +109,6 @@ class LaggingCopies:
     def _lag_bytes(self, member: str) -> int:
         load = self._gossip.load_of(member)
         return 0 if load is None else load.missing_bytes
-
-    def _catches_up(self, member: str) -> bool:
-        row = self._view.member(member)
-        return row is not None and row.supports >= RELEASE_0_5
 
     def _loop_lag_s(self, member: str) -> float:
         loads = map(self._gossip.load_of, (self._me, member))
@@ -190,7 +184,7 @@ class LaggingCopies:
         chunks = flow.deferred_chunks
         size = flow.deferred_bytes
         try:
-            with suppress(RaftmftError):  # its repairer finds the chunks anyway, also before version 0.5.0
+            with suppress(RaftmftError):  # its repairer finds the chunks anyway
                 await self._links.request(
                     member, NOTICE, {"chunks": chunks, "bytes": size, "is_sending": self._is_sending(member)}
                 )

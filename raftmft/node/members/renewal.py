@@ -29,10 +29,9 @@ from raftmft.cluster.certificates import (
     load_member,
     write_file,
 )
-from raftmft.cluster.renewing import LIFETIME, is_due, prepare, take, utc
+from raftmft.cluster.renewing import is_due, prepare, take, utc
 from raftmft.cluster.succession import archive_chain, succeed
 from raftmft.core.commands import AuthorityAdopt, CertAdd, CertRetire
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.keys.authority import Authority
 from raftmft.node.runtime.epoch import Epoch
@@ -92,11 +91,7 @@ class Renewal:
             await self._retire_others()
 
     def _is_due(self, now: datetime) -> bool:
-        return is_due(self._files.certificate.read_bytes(), now, may_shorten=self._may_shorten())
-
-    def _may_shorten(self) -> bool:
-        """False while a member may check dates. It would refuse a certificate from a time when clocks were behind."""
-        return self._state.machine.settings.level >= RELEASE_0_5
+        return is_due(self._files.certificate.read_bytes(), now)
 
     async def _cluster_time(self) -> datetime:
         """Brings the state up to date, and returns the median of the voters' clocks."""
@@ -145,8 +140,6 @@ class Renewal:
             authority = self._authority.for_members()
             await self._trust(authority.certificate)
             old = load_member(self._files)
-            if not self._may_shorten():
-                now = max(now, expires_at(old.certificate) - LIFETIME)
             issued = issue_member(authority, self._me, now=now)
             issued = replace(issued, certificate=succeed(old, issued.certificate, self._cluster_id, self._me))
             await trio.to_thread.run_sync(archive_chain, self._files)

@@ -11,7 +11,6 @@ from raftmft.cluster import certificates
 from raftmft.cluster.certificates import BACKDATED, IssuedCertificate, begins_at, seal, succeed_authority
 from raftmft.cluster.renewing import utc
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.members.authorities import MAX_AUTHORITIES
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.keys.authority import Authority
@@ -134,7 +133,7 @@ class Rollover:
         await self._propose(overlap_ms, actor)
 
     def _is_due(self) -> bool:
-        return self._machine.settings.level >= RELEASE_0_4 and self._cluster_time_ms() >= due_ms(self._authority)
+        return self._cluster_time_ms() >= due_ms(self._authority)
 
     async def _await_cluster_key(self) -> None:
         """Waits briefly for the rotation of the cluster key that follows the removal of a member."""

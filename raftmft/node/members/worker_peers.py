@@ -9,8 +9,6 @@ import trio
 
 from raftmft.cluster.certificates import CertificateFiles, trust_anchors
 from raftmft.cluster.wrapping import read_key_file
-from raftmft.core.commands import MemberBoot
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.options import DIRECT, TRANSPORT_KEY
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster
@@ -46,7 +44,6 @@ class WorkerPeers:
         self._turn = 0
         self._members: Members | None = None
         """What the workers were sent last, or None before the first one has started."""
-        state.subscribe(self.refresh, [MemberBoot])  # the member's version may have changed
 
     def is_usable(self, member: str) -> bool:
         """Returns whether workers may open data connections to the member."""
@@ -127,7 +124,7 @@ class WorkerPeers:
                 window_bytes=lines.line(row.id).window_bytes,
             )
             for row in view.members()
-            if row.supports >= RELEASE_0_4 and row.id in linked and row.id in addresses
+            if row.id in linked and row.id in addresses
         }
         return Members(
             me=self._seed.me,

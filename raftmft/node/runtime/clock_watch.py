@@ -8,7 +8,6 @@ from contextlib import suppress
 
 import trio
 
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.state import MAX_LEAD_MS
 from raftmft.errors import RaftmftError
@@ -36,7 +35,7 @@ async def watch_clocks(machine: Machine, epoch: Epoch, clock_ms: Callable[[], in
     """Logs each setback once. Runs until cancelled."""
     is_logged = False
     while True:
-        if machine.settings.level >= RELEASE_0_5 and machine.access_ms > clock_ms() + MAX_LEAD_MS:
+        if machine.access_ms > clock_ms() + MAX_LEAD_MS:
             with suppress(RaftmftError):  # without a quorum, the next round tries again
                 await epoch.barrier(timed=True)  # only an entry brings the new time, and a banned client causes none
         warning = setback_warning(machine)

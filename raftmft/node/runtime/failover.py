@@ -65,7 +65,7 @@ class _NotDue(Exception):
 
 
 class Failover:
-    """Below feature level 14, it records nothing and never names another member. Features add to `checks`."""
+    """Records the services that this member cannot use, and names other members. Features add to `checks`."""
 
     def __init__(self, node: JobNode) -> None:
         self._node = node
@@ -89,7 +89,7 @@ class Failover:
         """Returns the other members that can take work, with the near ones first."""
         node = self._node
         with suppress(RaftmftError):
-            members = available_members(node.view, node.driver, omits_draining=True) if self._failures.exist else []
+            members = available_members(node.view, node.driver, omits_draining=True)
             return sorted(set(members) - {node.me}, key=lambda one: (node.view.is_distant(one), one < node.me, one))
         return []
 
@@ -111,7 +111,7 @@ class Failover:
         within `rest_ms` of its last failure. `error` must not contain secrets.
         """
         node = self._node
-        if not self._failures.exist or len(node.view.members()) == 1:
+        if len(node.view.members()) == 1:
             return ""
         own = self.own(service)
         now_ms = node.driver.cluster_time_ms()

@@ -23,7 +23,6 @@ class Timetable:
 
     def __init__(self, changed_since: Callable[[int], Iterable[tuple[int, str]]]) -> None:
         self._changed_since = changed_since
-        self._level = 0
         self.clear()
 
     def clear(self) -> None:
@@ -33,15 +32,14 @@ class Timetable:
         """Also contains the outdated times of changed items."""
         self._version = self._latest_ms = 0
 
-    async def visit_due(self, now_ms: int, visit: Visit, *, level: int = 0) -> None:
+    async def visit_due(self, now_ms: int, visit: Visit) -> None:
         """Visits the changed and the due items, earliest first. If `visit` raises, its item stays due.
 
-        All items are visited again after the clock was set back or the feature `level` was raised, because they may
-        then have to be rewound (schedules.py).
+        All items are visited again after the clock was set back, because they may then have to be rewound
+        (schedules.py).
         """
-        if now_ms < self._latest_ms or level != self._level or len(self._heap) > 2 * len(self._times):
+        if now_ms < self._latest_ms or len(self._heap) > 2 * len(self._times):
             self.clear()
-        self._level = level
         self._latest_ms = now_ms
         walk = Walk()
         async for version, name in walk.over(self._changed_since(self._version), 4):

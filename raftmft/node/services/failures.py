@@ -17,7 +17,6 @@ from raftmft.core.audit.kinds import DOWNLOAD_FAILED, OPERATION_FAILED, REASONS,
 from raftmft.core.command import Path
 from raftmft.core.fs.failures import MAX_DETAIL_CHARS, MAX_FAILURES
 from raftmft.core.fs.namespace import DIRECTORY
-from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
@@ -75,8 +74,6 @@ class Failures:
             return  # clients create a directory to make sure that it exists
         kind = _KINDS.get(report.operation, OPERATION_FAILED)
         meters.FAILURES[kind, report.reason].inc()
-        if self._machine.settings.level < EXPECTED_FILES:
-            return
         if kind == UPLOAD_FAILED and report.reason in ("quota", "too large", "no space"):
             text = path_text(self._resolved(user, path, follow=True))
             if self._machine.batches.collector.awaiting(self._machine.rules.facts(user=user, path=text)):

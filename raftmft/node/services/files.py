@@ -18,7 +18,7 @@ from typing import TypeVar
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4, TypedCommand, V
+from raftmft.core.command import TypedCommand, V
 from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
@@ -105,9 +105,7 @@ class Files:
         reply.after_barrier(self._epoch, lambda: reply.send(_answer(self._answers.stat(user, request, now_ms()))))
 
     @handles
-    async def _note_overwrite(self, worker: Worker, request: uploads.NoteOverwrite) -> bool:
-        if self._state.machine.settings.level < RELEASE_0_4:
-            return False
+    async def _note_overwrite(self, worker: Worker, request: uploads.NoteOverwrite) -> None:
         old = request.overwritten
         await self._epoch.value(
             c.NoteOverwrite(
@@ -120,7 +118,6 @@ class Files:
                 request.fingerprint,
             )
         )
-        return True
 
     @handles
     def _list(self, worker: Worker, request: names.ListDirectory, reply: Responder[names.Page]) -> None:
@@ -253,8 +250,7 @@ class Files:
 
     @handles
     async def _note_sent_name(self, worker: Worker, request: uploads.NoteSentName) -> None:
-        if self._epoch.level >= RELEASE_0_4:
-            await self._epoch.value(c.NoteSentName(own_session(worker, request.session), request.path, request.sent))
+        await self._epoch.value(c.NoteSentName(own_session(worker, request.session), request.path, request.sent))
 
     @handles
     async def _checkpoint(self, worker: Worker, request: uploads.Checkpoint) -> None:

@@ -13,7 +13,6 @@ from functools import partial
 
 from blake3 import blake3
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.fs import commands as c
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
@@ -80,7 +79,7 @@ class InlineUploads:
 
         machine = self._machine
         prepared = answers.prepared(machine.inline_uploads, request)
-        if prepared is not None and prepared.target.file and machine.settings.level >= RELEASE_0_5:
+        if prepared is not None and prepared.target.file:
             # The row of an earlier overwrite must name this session, so that its publish deletes the row.
             target = prepared.target
             if not request.is_unacknowledged or machine.uploads.attempts.has_any(target.parent, target.name):

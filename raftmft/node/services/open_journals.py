@@ -20,7 +20,6 @@ from functools import partial
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.errors import RaftmftError
 from raftmft.node.host import damaged_files
 from raftmft.node.host.datadir import DataDir
@@ -73,8 +72,7 @@ class JournalService:
         """Replays the journals of earlier runs, and serves the node's own one, until cancelled."""
         async with trio.open_nursery() as nursery:
             found = {path.name for path in self._folder.glob("[0-9a-f]" * 2 * NAME_BYTES)}
-            if self._state.machine.settings.level >= RELEASE_0_4:
-                found.update(self._state.machine.opens.journals.of_host(self._member))
+            found.update(self._state.machine.opens.journals.of_host(self._member))
             for name in found - self._in_use:
                 nursery.start_soon(self.retire, name)
             name = self.new_name()
@@ -121,8 +119,7 @@ class JournalService:
         self._changed = trio.Event()
 
     def _recorded(self, name: str) -> int | None:
-        machine = self._state.machine
-        return machine.opens.journals.recorded(name) if machine.settings.level >= RELEASE_0_4 else None
+        return self._state.machine.opens.journals.recorded(name)
 
     def _create(self, name: str, cluster_id: str) -> None:
         if not (self._folder / name).exists():

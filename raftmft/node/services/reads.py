@@ -28,9 +28,8 @@ import trio
 
 from raftmft.core.commands import ConfigSet, FeatureRaise, Path, Refound
 from raftmft.core.fs import downloads
-from raftmft.core.fs.commands import DeferredOpen, OpenRead, ReadEnd, ReadReport, RecordOpens, RecordReads
+from raftmft.core.fs.commands import DeferredOpen, OpenRead, ReadReport, RecordReads
 from raftmft.core.fs.ranges import Range
-from raftmft.core.levels import EVENT_ORDER, RELEASE_0_4
 from raftmft.core.outcome import Rejection
 from raftmft.core.values import OpenValue, VersionValue
 from raftmft.errors import NoQuorum, RaftmftError
@@ -107,12 +106,6 @@ class End(NamedTuple):
     size: int
     ending: str
     ranges: tuple[Range, ...]
-
-    @property
-    def for_level_5(self) -> tuple[int, int, int, bool]:
-        """The fields for ReadEnd, which judges completeness by the byte count. No byte is therefore counted twice."""
-        distinct = sum(end - start for start, end in self.ranges)
-        return self.session, self.open, distinct, self.ending in (downloads.CLOSED, downloads.CHECKSUM)
 
     @staticmethod
     def of(report: ReadEnded, number: int) -> End:
@@ -306,25 +299,20 @@ class Reads:
         left = self._waiting[length:]
         oldest = min([self._state.applied, *self.uncollected_from(), *[one.at for one in left]])
         positions = {one.journal: one.position for one in taken if one.position}
-        if is_combined := self._state.machine.settings.level >= RELEASE_0_4:
-            await self._epoch.value(
-                RecordReads(
-                    self._member,
-                    tuple([one[:2] for one in taken]),
-                    oldest,
-                    tuple(positions.items()),
-                    tuple([end[:] for end in ends if not left]),
-                )
+        await self._epoch.value(
+            RecordReads(
+                self._member,
+                tuple([one[:2] for one in taken]),
+                oldest,
+                tuple(positions.items()),
+                tuple([end[:] for end in ends if not left]),
             )
-        else:
-            await self._epoch.value(
-                RecordOpens(self._member, tuple((one.number, *one.record[:9]) for one in taken), oldest)
-            )
+        )
         del self._waiting[:length]  # new opens were only appended
         if self.journal is not None:
             self.journal.recorded = positions.get(self.journal.name, self.journal.recorded)
         self.on_recorded(positions)
-        return is_combined and not left
+        return not left
 
     async def _run_records(self) -> None:
         while True:
@@ -369,7 +357,4 @@ class Reads:
             while self._waiting and self._waiting[0].number <= last:
                 if await self._record_some(ends):
                     return
-        if self._state.machine.settings.level >= EVENT_ORDER:
-            await self._epoch.execute(ReadReport(tuple(end[:] for end in ends)))
-        else:
-            await self._epoch.execute(ReadEnd(tuple(end.for_level_5 for end in ends)))
+        await self._epoch.execute(ReadReport(tuple(end[:] for end in ends)))

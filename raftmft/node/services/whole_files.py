@@ -60,11 +60,11 @@ class WholeFiles:
         self._query(reply, describe)
 
     @handles
-    def _check_upload(self, worker: Worker, request: messages.CheckUpload, reply: Responder[int]) -> None:
+    def _check_upload(self, worker: Worker, request: messages.CheckUpload, reply: Responder[None]) -> None:
         session = own_session(worker, request.session)
         self._query(
             reply,
-            lambda: self._machine.descriptions.space_for_upload(session, request.path, request.size, request.condition),
+            lambda: self._machine.descriptions.check_upload(session, request.path, request.size, request.condition),
             is_current=request.follows_barrier,
         )
 

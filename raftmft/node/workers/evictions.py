@@ -1,7 +1,7 @@
 """Disconnects the sessions that the cluster has ended, as soon as this node applies the command.
 
 That happens when an administrator kills a session, disables or removes a user, or bans an address, and when
-a credential is revoked. A command of feature level 11 or above only has to return the ids as "sessions" in its value.
+a credential is revoked. A new command only has to return the ids as "sessions" in its value.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from raftmft.core.command import WEB_ACCESS
-from raftmft.core.commands import COMMANDS, BanAdd, ConfigSet, SessionKill, UserRemove, UserSet, UserTotp
+from raftmft.core.commands import BanAdd, SessionKill, UserRemove, UserSet
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network, covers, parse_host, parse_network
+from raftmft.core.machine.ending_commands import MAY_END_SESSIONS
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.logs.lines import fields
@@ -34,17 +34,7 @@ class Evictions:
     `cut` closes the connections from a network that the listener has accepted or is relaying.
     """
 
-    COMMANDS = (
-        Arrange,
-        BanAdd,
-        ConfigSet,
-        PlanStep,
-        SessionKill,
-        UserRemove,
-        UserSet,
-        UserTotp,
-        *(kind for kind in COMMANDS.values() if kind.feature_level >= WEB_ACCESS),
-    )
+    COMMANDS = MAY_END_SESSIONS
     """The commands that `applied` needs."""
 
     def __init__(self, workers: Workers, cut: Callable[[Network], None]) -> None:

@@ -14,7 +14,6 @@ from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.commands import Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotate, Refound, VaultMake
 from raftmft.core.gateways.commands import GatewayAdd, GatewayConfigure, GatewayRemove
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, NEXT
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.options import ENCRYPTION_KEY, HTTPS_PROXIES_KEY, KEEPALIVE_KEY, NOTICE_KEY, ON, TLS_CIPHERS_KEY
 from raftmft.core.outcome import Outcome
@@ -149,7 +148,6 @@ class WorkerSettings:
             ftp=self.ftp_config(),
             https_proxies=[str(network) for network in machine.options.get(HTTPS_PROXIES_KEY)],
             allows_old_tls_ciphers=machine.options.get(TLS_CIPHERS_KEY) == "compat",
-            stores_pieces=machine.settings.level >= RELEASE_0_5,
             deduplicates_copies=machine.options.get("dedup.scope") == "cluster",
             notice=machine.options.get(NOTICE_KEY),
         )

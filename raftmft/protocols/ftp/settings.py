@@ -31,7 +31,7 @@ class FtpSettings:
     count: Callable[[str], None] = lambda problem: None
     keepalive_s: float = 0
     ascii_allows_nul: bool = False
-    lenient_gateways: list[str] | None = None
+    lenient_gateways: frozenset[str] = frozenset()
     greeting: FtpReply = GREETING
     arrival_advice: str = "check firewalls and ftp_advertise"
     """What the log recommends when a data connection does not arrive."""
@@ -53,17 +53,17 @@ class FtpSettings:
             count,
             config.keepalive_s,
             config.ascii_allows_nul,
-            config.lenient_gateways,
+            frozenset(config.lenient_gateways),
             GREETING.preceded_by(config.notice),
         )
 
     def expects_reuse(self, client: AcceptedClient) -> bool:
         """Whether the client must keep resuming the TLS session of its login once it has done so."""
-        return bool(client.gateway) and self.lenient_gateways is not None
+        return bool(client.gateway)
 
     def requires_reuse(self, client: AcceptedClient) -> bool:
         """Whether each data connection must resume that session. It must if this worker does not know the gateway."""
-        is_lenient = client.gateway in (self.lenient_gateways or ())
+        is_lenient = client.gateway in self.lenient_gateways
         return self.requires_session_reuse or (self.expects_reuse(client) and not is_lenient)
 
     def allows_plain(self, client: AcceptedClient) -> bool:

@@ -36,8 +36,6 @@ class Settings(WorkerRequest[None]):
     https_proxies: list[str] = field(default_factory=list)
     """The networks of `https.trusted_proxies`. They also apply to the next request of an existing connection."""
     allows_old_tls_ciphers: bool = False
-    stores_pieces: bool = False
-    """Whether the feature level allows checkpoints in pieces."""
     notice: str = ""
     """The value of `login.notice`."""
 

@@ -37,8 +37,8 @@ class FtpConfig:
     """Concatenated DER certificates."""
     keepalive_s: float = 0
     ascii_allows_nul: bool = False
-    lenient_gateways: list[str] | None = None
-    """The gateways without a requirement of session reuse, or None until users can be exempted (feature level 14)."""
+    lenient_gateways: list[str] = field(default_factory=list)
+    """The gateways without a requirement of session reuse."""
     notice: str = ""
 
 

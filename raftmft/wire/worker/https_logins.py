@@ -15,7 +15,7 @@ LINK = "link"
 UNAUTHENTICATED = "unauthenticated"
 """The code of the rejection for a credential that is not valid."""
 UNAVAILABLE = "unavailable"
-"""The code of the rejection for a feature level that is too low."""
+"""The code of the rejection for a request that cannot be answered now."""
 
 
 @unchanging

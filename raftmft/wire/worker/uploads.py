@@ -82,8 +82,8 @@ class BeginUpload(WorkerRequest[Begun]):
 
 
 @message("fs.note_overwrite", UPLOADS)
-class NoteOverwrite(WorkerRequest[bool]):
-    """Commits the row of an unfinished overwrite. Returns False if the cluster's feature level is too low."""
+class NoteOverwrite(WorkerRequest[None]):
+    """Commits the row of an unfinished overwrite."""
 
     session: int
     overwritten: Overwritten
@@ -120,7 +120,7 @@ class ReserveSpace(WorkerRequest[int]):
 
 @message("fs.note_sent_name", UPLOADS)
 class NoteSentName(WorkerRequest[None]):
-    """Commits NoteSentName. Below feature level 13, it does nothing."""
+    """Commits NoteSentName."""
 
     session: int
     path: Path

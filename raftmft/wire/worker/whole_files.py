@@ -48,8 +48,8 @@ class SearchNames(WorkerRequest[Matches]):
 
 
 @message("fs.check_upload")
-class CheckUpload(WorkerRequest[int]):
-    """Refuses an upload of `size` bytes that could not be published. Returns the largest size that the quota allows."""
+class CheckUpload(WorkerRequest[None]):
+    """Refuses an upload of `size` bytes that could not be published."""
 
     session: int
     path: Path

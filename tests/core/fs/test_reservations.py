@@ -68,7 +68,7 @@ def test_one_upload_at_a_time_uses_the_space_of_a_file_and_a_retry_supersedes_it
     appends = [w.reserve("f/a", 94, unchanged=90) for _ in range(2)]
     assert w.free() == 0
     assert w.code(w.reserving("f/a", 20, w.bob)) == w.code(w.reserving("f/a", 93, w.other)) == Code.QUOTA
-    assert w.machine.descriptions.space_for_upload(w.other, path("f/a"), 92, None) == 92
+    w.machine.descriptions.check_upload(w.other, path("f/a"), 92, None)
     assert w.ok(retry := w.reserving("f/a", 92, w.other))["revoked"] == lost
     for append in appends:
         w.ok(c.EndUpload(w.ann, append))

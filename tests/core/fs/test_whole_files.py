@@ -85,7 +85,7 @@ def test_a_precondition_reveals_nothing_without_the_right(w):
     assert {w.refused(c.ConditionalRemove(w.ann, path("f/a"), matching(guess))) for guess in (version, 1)} == {
         Code.PERMISSION
     }
-    assert w.machine.descriptions.space_for_upload(w.ann, path("f/a"), 1, ABSENT)
+    w.machine.descriptions.check_upload(w.ann, path("f/a"), 1, ABSENT)
 
 
 def test_a_conditional_upload_is_inspected_and_a_pending_one_excludes_the_next(w):
@@ -121,9 +121,10 @@ def test_a_description_shows_the_effective_rights(w):
 def test_the_space_for_an_upload_includes_what_it_replaces(w):
     w.do("set folder f", quota_bytes=100)
     w.put(w.ann, "f/a", 60)
-    space = w.machine.descriptions.space_for_upload
-    assert (space(w.ann, path("f/a"), 100, None), space(w.ann, path("f/b"), 0, None)) == (100, 40)
-    assert code_of(space, w.ann, path("f/b"), 41, None) == Code.QUOTA
+    check = w.machine.descriptions.check_upload
+    for name, largest in (("f/a", 100), ("f/b", 40)):
+        check(w.ann, path(name), largest, None)
+        assert code_of(check, w.ann, path(name), largest + 1, None) == Code.QUOTA
 
 
 # --- archives ----------------------------------------------------------------------------------------------------

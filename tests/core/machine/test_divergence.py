@@ -16,7 +16,6 @@ from raftmft.core.machine.divergence import (
     DigestClaim,
     DigestComparison,
     DigestMismatch,
-    DigestSchedule,
 )
 from raftmft.core.machine.state_machine import CommittedEntry, Machine, open_reader
 from tests.support.core.machine_world import World, open_machine
@@ -118,25 +117,7 @@ def test_the_number_of_stored_digests_is_bounded() -> None:
     assert len(made._claims) == MAX_MEMBERS
 
 
-# --- how often every row is looked at --------------------------------------------------------------------------------
-def test_full_digests_use_a_bounded_share_of_time_and_are_taken_at_common_indexes() -> None:
-    made: dict[float, set[int]] = {}
-    for took_s in (0.01, 1.0, 3.0):
-        pace = DigestSchedule()
-        now = 0.0
-        busy = 0.0
-        made[took_s] = set()
-        for at in range(1, 2000):
-            now += 2.0
-            if pace.is_due(at * POINT_EVERY, now):
-                pace.ended(now, took_s)
-                made[took_s].add(at)
-                busy += took_s
-        assert busy <= now / divergence.DUTY + took_s and len(made[took_s]) >= 10
-    assert made[0.01] == set(range(1, 2000)), "a small state is looked at at every point"
-    assert len(made[1.0] & made[3.0]) >= len(made[3.0]) // 2, "what the slow one makes, the quicker one has too"
-
-
+# --- when rows are compared ------------------------------------------------------------------------------------------
 def test_a_member_that_catches_up_makes_no_claim_before_the_last_committed_point() -> None:
     committed = 5 * POINT_EVERY + 7
     assert [at for at in range(1, 7) if not divergence.is_catching_up(at * POINT_EVERY, committed)] == [5, 6]

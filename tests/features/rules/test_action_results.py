@@ -9,7 +9,7 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.core.levels import AUTOMATION, EVENT_ORDER
+from raftmft.core.levels import EVENT_ORDER
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import delivery, dispatcher, results
@@ -207,7 +207,6 @@ async def test_the_chunks_of_an_abandoned_result_are_swept(tmp_path, autojump_cl
     guard = results.ResultGuard("/ann/out", [results.Limit(2 * CHUNK_SIZE, "is too large", is_final=True)], 1, 0)
     async with trio.open_nursery() as background:
         await cluster.start(background)
-        cluster.append(c.FeatureRaise(AUTOMATION))
         for member in cluster.members:
             await member.barrier()
         async with aclosing(endless()) as pieces:

@@ -7,8 +7,6 @@ import trio
 import trio.testing
 from blake3 import blake3
 
-from raftmft.core.commands import FeatureRaise
-from raftmft.core.levels import AUTOMATION
 from raftmft.core.manifest import CHUNK_SIZE
 from tests.support.node.chunk_cluster import Cluster
 from tests.support.node.sweeping import SETTLED_S, contents_of, without_threads
@@ -39,7 +37,6 @@ def test_content_without_a_session_is_encrypted_and_kept_until_its_commit(tmp_pa
     async def main() -> None:
         async with trio.open_nursery() as background:
             await cluster.start(background)
-            cluster.append(FeatureRaise(AUTOMATION))
             for member in cluster.members:
                 await member.barrier()
             assert await contents_of(cluster.members[0]).store(pieces(), commit) == data

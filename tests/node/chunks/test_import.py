@@ -12,9 +12,7 @@ import trio
 import trio.testing
 from blake3 import blake3
 
-from raftmft.core.commands import FeatureRaise
 from raftmft.core.fs.namespace import FILE
-from raftmft.core.levels import AUTOMATION
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED, Manifest, pack_ids
 from raftmft.core.retention.restore.entries import Wanted
 from raftmft.core.retention.restore.plan import CREATE, Places, RestoreStep
@@ -71,7 +69,6 @@ def run(folder: Path, test: Callable[[Cluster, ChunkImport], Awaitable[None]]) -
     async def main() -> None:
         async with trio.open_nursery() as background:
             await cluster.start(background)
-            cluster.append(FeatureRaise(AUTOMATION))
             for member in cluster.members:
                 await member.barrier()
             me = cluster.members[0]

@@ -22,7 +22,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.fs import content_registry, reference_log
 from raftmft.core.fs.tables import IDS_BYTES, REFERENCE_LOG_BYTES, REFERENCE_LOG_ROWS
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import CURRENT, PULL_JOBS, RELEASE_0_4, RELEASE_0_5
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.errors import RaftmftError
@@ -55,14 +55,14 @@ def without_threads(monkeypatch):
 class Site:
     """One member whose passes are run by the test."""
 
-    def __init__(self, folder, level=RELEASE_0_4):
+    def __init__(self, folder, level=CURRENT.newest):
         self.folder = folder
         self.path = folder / "references.db"
         self.world = World(folder / "state.db")
         self.disk = Disk()
         self.numbers = count()
         for member in self.world.machine.members.list():
-            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", RELEASE_0_5))
+            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", CURRENT.newest))
         with first_raise.remembered(self.world.machine):
             self.world.ok(c.FeatureRaise(level))
         self.machine = self.world.machine
@@ -194,7 +194,7 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
 
     for scene in kinds:
         play(scene)
-    site.world.ok(c.FeatureRaise(RELEASE_0_4))
+    site.world.ok(c.FeatureRaise(CURRENT.newest))
     kinds.append(scenes.replaced)
     scanned_tables = []
     counts = ReferenceCounts(site.path, ReplicatedState(site.machine), AsyncMock(side_effect=site.read))
@@ -204,7 +204,6 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
             scanned_tables.append(file.progress.cursor.source)
         play(scene)
     assert scanned_tables == sorted(scanned_tables) and len(set(scanned_tables)) > 3
-    site.world.ok(c.FeatureRaise(RELEASE_0_5))
     for _ in range(3):
         play(scenes.private_result)
         play(scenes.as2_evidence)

@@ -19,7 +19,6 @@ import trio.testing
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core.commands import ConfigSet, ExpireMember, Logout, MemberSet, Publish
 from raftmft.core.fs import content_registry
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
 from raftmft.core.manifest import Manifest
 from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks import sweep
@@ -54,12 +53,12 @@ MUTANT_SEEDS = 200
 
 
 def play(
-    folder: Path, seed: int, replicas: int, *, clients: int = CLIENTS, crashes: int = 4, level: int = 2
+    folder: Path, seed: int, replicas: int, *, clients: int = CLIENTS, crashes: int = 4, **options: bool
 ) -> Cluster:
     """A storm, and then quiet until all is settled."""
     trio._core._run._r = random.Random(seed)  # trio shuffles tasks that are ready at once
     folder.mkdir()
-    cluster = Cluster(folder, seed, replicas, level)
+    cluster = Cluster(folder, seed, replicas, **options)
 
     async def main() -> None:
         async with trio.open_nursery() as background:
@@ -77,7 +76,7 @@ def play(
 @pytest.mark.parametrize("seed", range(2, SEEDS + 2))
 def test_the_sweep_deletes_all_garbage_and_nothing_reachable(tmp_path, seed):
     """Odd seeds use full sweeps, and even ones the queue."""
-    cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=2 if seed % 2 else RELEASE_0_4)
+    cluster = play(tmp_path / "run", seed, 1 + seed % 3, uses_counts=seed % 2 == 0)
     assert surplus_and_missing(cluster) == ([], [])
     assert min(cluster.counts[done] for done in ("upload", "read", "remove")) > 0
     assert any(member.sweeper.dropped_chunks for member in cluster.members)
@@ -85,15 +84,15 @@ def test_the_sweep_deletes_all_garbage_and_nothing_reachable(tmp_path, seed):
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 12))])
 def test_staged_chunks_are_neither_lost_nor_leaked(tmp_path, seed):
-    cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=RELEASE_0_5)
+    cluster = play(tmp_path / "run", seed, 1 + seed % 3, uses_counts=True, stages=True)
     assert surplus_and_missing(cluster) == ([], [])
     assert cluster.counts["stage"]
 
 
-def play_references(folder: Path, seed: int, replicas: int, level: int = RELEASE_0_4) -> ReferenceStorm:
+def play_references(folder: Path, seed: int, replicas: int, *, uses_counts: bool = True) -> ReferenceStorm:
     """Content of every kind while members are replaced, and then quiet until all is settled."""
     trio._core._run._r = random.Random(seed)
-    references = ReferenceStorm(folder, seed, replicas, level)
+    references = ReferenceStorm(folder, seed, replicas, uses_counts=uses_counts)
 
     async def main() -> None:
         async with trio.open_nursery() as background:
@@ -131,9 +130,8 @@ def test_omitting_any_kind_from_the_content_registry_loses_content(tmp_path, mon
         monkeypatch.setattr(content_registry.ContentIndex, "manifests_since", walk_without_it)
     else:
         monkeypatch.setattr(content_registry, "KINDS", others)
-    level = RELEASE_0_5 if kind is content_registry.AS2_EVIDENCE else PULL_JOBS
     with pytest.raises(ExceptionGroup) as raised:
-        assert play_references(tmp_path, 0, 1, level).surplus_and_missing() == ([], [])
+        assert play_references(tmp_path, 0, 1, uses_counts=False).surplus_and_missing() == ([], [])
     assert raised.group_contains(Lost, match=f"in {kind.sources[0].table} ")
 
 
@@ -324,7 +322,7 @@ RARE = {
 def test_each_safeguard_for_a_rare_case_prevents_a_loss(tmp_path, monkeypatch, story, is_broken):
     if is_broken:
         monkeypatch.setattr(*RARE[story])
-    cluster = Cluster(tmp_path, 1, 1, RELEASE_0_5)
+    cluster = Cluster(tmp_path, 1, 1, uses_counts=True)
     cluster.random.random = lambda: 0.5  # nothing fails
 
     async def main() -> None:

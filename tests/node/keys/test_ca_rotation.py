@@ -17,7 +17,7 @@ from raftmft.cluster.hello import LocalIdentity, nobody_else
 from raftmft.cluster.joining import check_member
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
+from raftmft.core.levels import CURRENT
 from raftmft.core.members.authorities import MAX_AUTHORITIES
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.members import renewal
@@ -69,13 +69,13 @@ class Member:
 
 
 async def cluster(
-    folder: Path, days_left: int = 3000, level: int = RELEASE_0_4, age_of_b: timedelta = timedelta()
+    folder: Path, days_left: int = 3000, age_of_b: timedelta = timedelta()
 ) -> tuple[World, Member, Member]:
     world = World(folder, age_of_b, timedelta(days=certs.AUTHORITY_DAYS - 1 - days_left))
     await world.make()
     for member in "ab":
-        await world.epoch.value(c.MemberBoot(member, b"n", "1", RELEASE_0_4))
-    await world.epoch.value(c.FeatureRaise(level))
+        await world.epoch.value(c.MemberBoot(member, b"n", "1", CURRENT.newest))
+    await world.epoch.value(c.FeatureRaise(CURRENT.newest))
     return world, Member(world, "a"), Member(world, "b")
 
 
@@ -178,12 +178,9 @@ async def test_a_second_rotation_can_shorten_an_overlap_but_not_extend_it(tmp_pa
     assert a.authority.bundle() == a.authority.rows()[:1] and "bundle" not in a.warning()
 
 
-async def test_members_connect_with_an_expired_ca_and_replace_it_once_all_are_upgraded(tmp_path: Path) -> None:
-    world, a, b = await cluster(tmp_path, days_left=-5, level=PULL_JOBS)
-    await a.step()
-    assert connects(a, b) and "Upgrade all members" in a.warning()
-    assert a.files.authority.read_bytes() == world.authority.certificate
-    await world.epoch.value(c.FeatureRaise(RELEASE_0_4))
+async def test_members_connect_with_an_expired_ca_and_replace_it(tmp_path: Path) -> None:
+    world, a, b = await cluster(tmp_path, days_left=-5)
+    assert connects(a, b)
     await a.step()
     assert connects(a, b) and certs.expires_at(a.authority.for_ports().certificate) > NOW + timedelta(days=3600)
 

@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
+from raftmft.core.levels import CURRENT
 from raftmft.core.machine import state_machine
 from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.node.members.divergence import Diverged, Divergence
@@ -18,6 +19,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.replica import RaftStatus
 from raftmft.wire.commands import decode_outcome, encode_outcome
+from tests.support.core.machine_world import BOOTSTRAP, MEMBERS
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 pytestmark = pytest.mark.slow
@@ -67,8 +69,15 @@ class Group:
         self.names = [f"m{number}" for number in range(size)]
         self.configuration = Configuration(tuple(self.names))
         self.hosts = {name: Host(self, name) for name in self.names}
-        self.index = 1
         self.cut = set[str]()
+        boots = [c.MemberBoot(member.id, b"begun", "1", CURRENT.newest) for member in MEMBERS]
+        entries = [
+            CommittedEntry(index, index, c.Envelope(command))
+            for index, command in enumerate([BOOTSTRAP, *boots, c.FeatureRaise(CURRENT.newest)], 1)
+        ]
+        self.index = len(entries)
+        for host in self.hosts.values():
+            assert all(outcome.ok for outcome in host.state.apply_batch(entries))
 
     def send(self, source: str, to: str, kind: str, body: bytes) -> bool:
         if not {source, to} & self.cut and not self.hosts[to].ended.is_set():

@@ -12,7 +12,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.levels import CURRENT, PULL_JOBS, RELEASE_0_4
+from raftmft.core.levels import CURRENT
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import PullRunReport
 from raftmft.features.backup.api import _changed
@@ -161,25 +161,6 @@ async def test_all_features_refuse_a_schedule_with_the_same_line(site: Site, giv
     assert error in line
 
 
-@pytest.mark.parametrize(
-    "given, refusing",
-    [
-        ("every 5m", {"rules", "backups", "expectations"}),
-        ("0 6 * * * Japan", {"rules", "backups", "jobs"}),
-        ("0 6 * * * europe/berlin", set()),
-        ("0 6 * * * utc", set()),
-    ],
-)
-async def test_a_schedule_that_the_previous_release_cannot_parse_needs_level_13(
-    tmp_path: Path, given: str, refusing: set[str]
-) -> None:
-    site = Site(tmp_path, PULL_JOBS)
-    assert {kind for kind in KINDS if "needs feature level 13" in await site.add(kind, given)} == refusing
-    for section in refusing & ITEMS.keys():
-        item = {"schedule": given, **ITEMS[section]}
-        assert "needs feature level 13" in await site.refusal(json.dumps({section: {"y": item}}))
-
-
 @pytest.mark.parametrize("schedule", ["every 1h", "0 * * * *", "0 0 * * * * Europe/Berlin"])
 def test_last_run_includes_the_given_time_and_run_after_excludes_it(schedule: str) -> None:
     assert [schedules.last_run(schedule, MIDNIGHT_MS + step) - MIDNIGHT_MS for step in (-1, 0)] == [-HOUR_MS, 0]
@@ -292,17 +273,6 @@ async def test_ages_grow_and_a_backup_becomes_overdue_after_a_clock_was_ahead(si
     (target,) = describe_targets(site.machine, MIDNIGHT_MS + DAY_MS)
     assert (target["age_seconds"], target["overdue"]) == (86_400, True)
     assert summary_of(site.machine, "x", site.now_ms).succeeded_ms == MIDNIGHT_MS
-
-
-async def test_schedules_recover_as_soon_as_the_cluster_reaches_level_13(tmp_path: Path) -> None:
-    site = Site(tmp_path, PULL_JOBS)
-    await site.schedule_all("*/5 * * * *")
-    assert await site.runs(20 * DAY_MS, 0, 5 * MINUTE_MS) == [20 * DAY_MS]
-    assert "until all members are upgraded" in clock_findings(site.machine, site.now_ms)[0].found
-    for member in MEMBERS:
-        site.ok(c.MemberBoot(member.id, b"again", "2", RELEASE_0_4))
-    site.ok(c.FeatureRaise(RELEASE_0_4))
-    assert await site.runs(6 * MINUTE_MS, 10 * MINUTE_MS) == [10 * MINUTE_MS]
 
 
 async def test_status_and_doctor_report_a_recorded_time_that_is_ahead(site: Site) -> None:

@@ -11,11 +11,9 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.audit.kinds import FAILURE_KINDS, Failure
-from raftmft.core.command import FULL_BACKUPS
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.outcome import Outcome
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.node.runtime import meters
 from raftmft.node.services import failure_limits as limits
 from raftmft.node.services.failure_limits import COUNT_S, NODE_RATE, SESSION_RATE, USER_RATE, Failed, FailureLimiter
 from raftmft.node.services.failures import Failures
@@ -181,13 +179,3 @@ async def test_the_longest_paths_fit_into_commands(node: Node) -> None:
         node.report("upload", (b"%d" % number, *[b"\x01" * 255] * 15))
     await node.service.finish()
     assert len(node.records("path")) == SESSION_RATE.burst
-
-
-async def test_below_level_10_failures_are_only_counted_in_the_metric() -> None:
-    node = Node(FULL_BACKUPS)
-    counter = meters.FAILURES["upload_failed", "quota"]
-    before = counter._value.get()
-    entries = node.index
-    node.report("upload", "a", "quota")
-    await node.service.finish()
-    assert (counter._value.get(), node.index) == (before + 1, entries)

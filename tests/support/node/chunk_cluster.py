@@ -26,7 +26,7 @@ from raftmft.cluster.repairer import Repairer
 from raftmft.coordination.survival import write_quorum
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
-from raftmft.core.levels import LEVELS, RELEASE_0_5
+from raftmft.core.levels import LEVELS
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
@@ -187,8 +187,12 @@ class Marker:
 class Cluster:
     """One log, and who is up. `random` decides everything."""
 
-    def __init__(self, folder: Path, seed: int, replicas: int, level: int = 2) -> None:
-        self.level = level
+    def __init__(
+        self, folder: Path, seed: int, replicas: int, *, uses_counts: bool = False, stages: bool = False
+    ) -> None:
+        self.stages = stages
+        self.uses_counts = uses_counts
+        """Without reference counts, every sweep reads all files."""
         self.random = random.Random(seed)
         self.replicas = replicas
         self.quorum = write_quorum(self.replicas)
@@ -212,7 +216,7 @@ class Cluster:
             self.append(c.UserAdd(user))
         for member in self.members:
             await member.begin()
-        self.append(c.FeatureRaise(self.level))
+        self.append(c.FeatureRaise(LEVELS[-1].number))
 
     def append(self, command: c.Command, later_ms: int = 0) -> int:
         """The command is committed."""
@@ -263,7 +267,10 @@ class Member(CallbackEpoch, CallbackReplicator):
             self.name, self._get, self.local_chunks, lambda member: self._peer(member).is_up, self._ranked
         )
         self.counts = ReferenceCounts(
-            Path(f"{self.machine.path}.references"), self.state, self.fetcher.read, lambda: self.has_space
+            Path(f"{self.machine.path}.references"),
+            self.state,
+            self.fetcher.read,
+            lambda: self.has_space and self.cluster.uses_counts,
         )
         self.repairer = Repairer(
             self.state.manifests_since,
@@ -497,7 +504,7 @@ class Client:
         member = self.member
         await self.log_in()
         doings = (self.upload, self.upload, self.sync, self.read, self.read, self.remove, self.rename, self.copy)
-        if member.machine.settings.level >= RELEASE_0_5:
+        if self.cluster.stages:
             doings += (self.stage,) * 4
         for _ in range(self.cluster.random.randint(1, 5)):
             doing = self.cluster.random.choice(doings)

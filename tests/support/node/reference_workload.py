@@ -27,10 +27,9 @@ REMOVAL_LIMIT_S = 600.0
 class ReferenceStorm:
     """n0 has the sessions and stays, but stores nothing. All members that store are replaced."""
 
-    def __init__(self, folder: Path, seed: int, replicas: int, level: int) -> None:
-        self.level = level
+    def __init__(self, folder: Path, seed: int, replicas: int, *, uses_counts: bool) -> None:
         self.folder = folder
-        self.cluster = Cluster(folder, seed, replicas)
+        self.cluster = Cluster(folder, seed, replicas, uses_counts=uses_counts)
         self.random = self.cluster.random
         self.state = self.cluster.newest
         self.stored = 0
@@ -38,7 +37,6 @@ class ReferenceStorm:
     async def run(self, background: trio.Nursery) -> None:
         """Raises Lost as soon as referenced content is on no member."""
         await self.cluster.start(background)
-        self.ok(c.FeatureRaise(self.level))
         self.ok(c.MemberSet("n0", mode="witness"))
         scenes = Scenes(self.state, "n0", self.ok, self.store)
         for name, scene in scenes.all.items():

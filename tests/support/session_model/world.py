@@ -17,7 +17,6 @@ from types import SimpleNamespace
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
 from raftmft.core.outcome import OUT_OF_ORDER
 from raftmft.errors import RaftmftError
@@ -147,7 +146,6 @@ class Node:
         keys = ContentKeys()
         keys.go_by([b"k" * 32], encrypts=name == "n1")  # what one stores encrypted and the other plain, both read
         self.writer = ChunkWriter(link, str(self.store), "w0", SEGMENT_BYTES, _broken, keys)
-        self.writer.stores_pieces = cluster.world.machine.settings.level >= RELEASE_0_5
         self.reader = ChunkReader(link, str(self.store), keys)
         self.connections = Connections(link, self.writer, self.reader, 8, cluster.timings)
         self.connections.inline.is_on = cluster.is_inline

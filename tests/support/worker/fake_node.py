@@ -539,8 +539,8 @@ class FakeNode:
     def _ftp_client(self, session: int, client: str) -> None:
         """The request is in `log`."""
 
-    def _fs_check_upload(self, session: int, path: Key, size: int, condition: None, follows_barrier: bool) -> Any:
-        return 1 << 40
+    def _fs_check_upload(self, session: int, path: Key, size: int, condition: None, follows_barrier: bool) -> None:
+        """Accepts every upload."""
 
     def _led(self, session: int, path: Key) -> Key:
         """Where a path leads: only a link at its end is followed here, and only one."""
