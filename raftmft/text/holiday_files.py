@@ -16,7 +16,6 @@ from dataclasses import dataclass, field
 from datetime import date, timedelta, tzinfo
 from typing import NamedTuple
 
-from raftmft.text import icalendar
 from raftmft.text.display import clipped
 from raftmft.text.holidays import MAX_HOLIDAYS, holidays_of, is_date
 
@@ -98,7 +97,8 @@ def read_holiday_file(
     since = today - timedelta(days=KEPT_PAST_DAYS)
     filters = _Filters(include, exclude)
     result = HolidayFile()
-    entries = list(_of_calendar(text, zone, since, filters) if icalendar.is_calendar(text) else _of_list(text, filters))
+    is_calendar = text.lstrip().upper().startswith("BEGIN:VCALENDAR")
+    entries = list(_of_calendar(text, zone, since, filters) if is_calendar else _of_list(text, filters))
     worked = {day for entry in entries if entry.reason == WORKING_DAY for day in entry.days}
     for entry in entries:
         days = [day for day in entry.days if not is_date(day) or day >= since.isoformat()]
@@ -178,18 +178,20 @@ def _of_list(text: str, filters: _Filters) -> Iterator[HolidayEntry]:
 
 
 def _of_calendar(text: str, zone: tzinfo, since: date, filters: _Filters) -> Iterator[HolidayEntry]:
-    events = icalendar.events_in(text)
-    occurrences = icalendar.Occurrences(zone, since)
+    from raftmft.text import calendar_events  # slow to import
+
+    events = calendar_events.events_in(text)
+    occurrences = calendar_events.Occurrences(zone, since)
     marks_days_off = any(event.get("X-APPLE-SPECIAL-DAY", "").upper() == "WORK-HOLIDAY" for event in events)
     for event in events:
-        texts = {name: icalendar.text_in(event, name.upper()) for name in ("summary", "description", "location")}
-        texts["category"] = icalendar.text_in(event, "CATEGORIES")
+        texts = {name: event.get(name.upper(), "") for name in ("summary", "description", "location")}
+        texts["category"] = event.get("CATEGORIES", "")
         texts["kind"] = _kind(texts)
         name = clipped(" ".join(texts["summary"].split()), MAX_NAME_CHARS)
         reason = filters.reason(texts, _mark(event, texts, marks_days_off))
         try:
             days = occurrences.of(event)
-        except icalendar.TooMuchWork:
+        except calendar_events.TooMuchWork:
             raise ValueError("the calendar has too many events; export only its holidays") from None
         except ValueError as error:
             if not reason:
@@ -211,7 +213,7 @@ def _kind(texts: dict[str, str]) -> str:
     return heading if 0 < len(heading) <= MAX_KIND_CHARS and heading != texts["summary"] else texts["category"]
 
 
-def _mark(event: icalendar.Event, texts: dict[str, str], marks_days_off: bool) -> str:
+def _mark(event: dict[str, str], texts: dict[str, str], marks_days_off: bool) -> str:
     """Returns the reason that the calendar gives for an event not being a day off, or ""."""
     special_day = event.get("X-APPLE-SPECIAL-DAY", "").upper()
     if event.get("STATUS", "").upper() == "CANCELLED":

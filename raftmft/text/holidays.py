@@ -11,6 +11,8 @@ from collections.abc import Container, Iterable
 from datetime import date, datetime, timedelta
 from functools import lru_cache
 
+from dateutil.easter import easter
+
 from raftmft.text.amounts import Ambiguous, moment_of
 from raftmft.text.display import clipped
 
@@ -72,7 +74,7 @@ def _days_by_form(year: int) -> dict[str, date]:
 
 def _forms(day: date) -> list[str]:
     weekday = WEEKDAYS[day.weekday()]
-    after_easter = (day - _easter(day.year)).days
+    after_easter = (day - easter(day.year)).days
     forms = [
         day.isoformat(),
         f"{day:%m-%d}",
@@ -80,15 +82,6 @@ def _forms(day: date) -> list[str]:
         f"easter{after_easter:+}" if after_easter else "easter",
     ]
     return forms + [f"{day:%m}-last-{weekday}"] * ((day + 7 * _DAY).month != day.month)
-
-
-def _easter(year: int) -> date:
-    """The anonymous Gregorian algorithm (Meeus, Astronomical Algorithms, chapter 8)."""
-    golden = year % 19
-    century, rest = divmod(year, 100)
-    moon = (19 * golden + century - century // 4 - (century - (century + 8) // 25 + 1) // 3 + 15) % 30
-    to_sunday = (32 + 2 * (century % 4) + 2 * (rest // 4) - moon - rest % 4) % 7
-    return date(year, 3, 22) + (moon + to_sunday - 7 * ((golden + 11 * moon + 22 * to_sunday) // 451)) * _DAY
 
 
 def _read(text: str) -> list[str]:

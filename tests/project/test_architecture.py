@@ -25,7 +25,7 @@ BELOW_NODE = STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outb
 NODE_LIBRARIES = {"trio", "starlette", "msgpack", "blake3", "cryptography", "pydantic", "yaml"}
 # package -> (the packages that it may import, the libraries that it may import besides the standard library)
 ALLOWED: dict[str, tuple[set[str], set[str]]] = {
-    "text": (set(), {"bs4"}),
+    "text": (set(), {"bs4", "dateutil", "icalendar"}),
     "logs": (set(), set()),
     "assets": (set(), set()),
     "child": (set(), {"msgpack"}),

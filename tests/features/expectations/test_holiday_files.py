@@ -9,7 +9,7 @@ from raftmft.cli.expectations.expect import _holiday_text
 from raftmft.features.expectations import attention
 from raftmft.node.api.operations import V1
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.text import holiday_files, icalendar
+from raftmft.text import calendar_events, holiday_files
 from raftmft.text.holiday_files import read_holiday_file
 from tests.support.core.expectations_world import Expecting, moment
 
@@ -169,9 +169,49 @@ def test_an_event_that_cannot_be_stored_is_refused_by_name_unless_it_is_excluded
     with pytest.raises(ValueError, match="'Stand-up' .* repeats other than yearly"):
         read(weekly)
     assert [one.name for one in read(weekly, exclude=["stand-up"]).left_out] == ["Stand-up"]
-    monkeypatch.setattr(icalendar, "MAX_EXAMINED_DAYS", 100)
+    monkeypatch.setattr(calendar_events, "MAX_STEPS", 100)
     with pytest.raises(ValueError, match="too many events"):
         read(event("0104", "Never", "RRULE:FREQ=DAILY;COUNT=2;BYMONTH=2;BYMONTHDAY=30"))
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        "FREQ=SECONDLY;COUNT=2",
+        "FREQ=DAILY;COUNT=2;INTERVAL=0",
+        "FREQ=DAILY;COUNT=2;BYMONTH",
+        "FREQ=DAILY;UNTIL=P1D",
+        "FREQ=WEEKLY;COUNT=2;BYDAY=2MO",
+        "FREQ=WEEKLY;COUNT=2;BYMONTHDAY=4",
+        "FREQ=MONTHLY;COUNT=2;BYDAY=2MO,FR",
+        "FREQ=MONTHLY;COUNT=2;BYDAY=53MO",
+        "FREQ=YEARLY;BYMONTH=5L",
+        "FREQ=YEARLY;RSCALE=CHINESE",
+    ],
+)
+def test_a_rule_that_would_be_expanded_wrongly_is_refused(rule):
+    with pytest.raises(ValueError, match="'Day' has a recurrence rule that is not supported"):
+        read(event("0104", "Day", f"RRULE:{rule}"))
+
+
+def test_rules_that_never_match_count_towards_the_bound_on_work():
+    never = event("0104", "Never", "RRULE:FREQ=DAILY;COUNT=2;BYMONTH=2;BYMONTHDAY=30")
+    assert list(read(never).taken) == ["2027-01-04"]
+    with pytest.raises(ValueError, match="too many events"):
+        read(*[never] * 4)
+
+
+def test_a_rule_whose_search_could_take_too_long_is_refused_before_it_is_expanded(monkeypatch):
+    monkeypatch.delattr(calendar_events.rrule, "rrule")
+    positions = ",".join(map(str, range(2, 300)))
+    with pytest.raises(ValueError, match="too many events"):
+        read(event("0104", "Never", f"RRULE:FREQ=DAILY;COUNT=2;BYSETPOS={positions}"))
+
+
+def test_a_malformed_line_is_refused_only_if_it_matters():
+    assert list(read(event("0104", "Day", 'ATTENDEE;CN="a"b;:x', "the rest of a line")).taken) == ["2027-01-04"]
+    with pytest.raises(ValueError, match="the line 'DTEND;DATE:20270109' is malformed"):
+        read(event("0104", "Day", "DTEND;DATE:20270109"))
 
 
 def test_a_list_is_read_as_people_write_it():
