@@ -17,7 +17,8 @@ from datetime import date, timedelta, tzinfo
 from typing import NamedTuple
 
 from raftmft.text.display import clipped
-from raftmft.text.holidays import MAX_HOLIDAYS, holidays_of, is_date
+from raftmft.text.holiday_lists import holidays_in_list
+from raftmft.text.holidays import MAX_HOLIDAYS, is_date
 
 CANCELLED = "cancelled"
 WORKING_DAY = "marked as a working day"
@@ -35,7 +36,6 @@ _OBSERVANCE = re.compile(
 )
 _GOOGLE_HINT = re.compile(r".*\n.*Google.*>")
 _WORKING_DAY = re.compile(r"[(\uff08]班[)\uff09]|补班|補班")
-_LIST_DAY = re.compile(r"-*[0-9]+[-/.][0-9]|[0-9]{8}|easter[+-]", re.IGNORECASE)
 
 
 class HolidayEntry(NamedTuple):
@@ -147,34 +147,9 @@ def _folded(text: str) -> str:
 
 
 def _of_list(text: str, filters: _Filters) -> Iterator[HolidayEntry]:
-    lines = [
-        (number, line, comment)
-        for number, whole in enumerate(text.splitlines(), 1)
-        for line, _, comment in [whole.partition("#")]
-        if line.strip()
-    ]
-    for number, line, comment in lines:
-        joined = re.sub(
-            r" *\.\. *(?=[0-9])|(?<=easter) *([+-]) *(?=[0-9])",
-            lambda match: match[1] or "..",
-            line,
-            flags=re.IGNORECASE,
-        )
-        words = [word for quoted in re.findall(r"[^\s,;\"]+", joined) if (word := quoted.strip("'"))]
-        # Other words name the holiday. "Easter" is such a word if the line has a date.
-        days = [word.rstrip(":") for word in words if _LIST_DAY.match(word)]
-        name = " ".join(word for word in words if not _LIST_DAY.match(word)) or comment.strip()
-        if not words:
-            continue
-        if not days and name.lower() != "easter" and number == lines[0][0] and len(lines) > 1:
-            continue  # the heading of a table
-        try:
-            holidays = holidays_of(days or [line])
-        except ValueError as error:
-            raise ValueError(f"line {number}: {error}") from None
-        yield HolidayEntry(
-            holidays, clipped(name, MAX_NAME_CHARS), "", filters.reason({"summary": name, "description": comment}, "")
-        )
+    for days, name, comment in holidays_in_list(text):
+        reason = filters.reason({"summary": name, "description": comment}, "")
+        yield HolidayEntry(days, clipped(name, MAX_NAME_CHARS), "", reason)
 
 
 def _of_calendar(text: str, zone: tzinfo, since: date, filters: _Filters) -> Iterator[HolidayEntry]:

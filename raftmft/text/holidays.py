@@ -19,12 +19,16 @@ from raftmft.text.display import clipped
 WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 MAX_HOLIDAYS = 1000
 MAX_RANGE_DAYS = 366
+DASH = r"(?:[-\u2010-\u2015\u2212]{1,2}>?|\.{2,3}|[~\u2026\u2192\u301c\uff5e])"
+RANGE_WORD = r"(?:to|until|till|through|thru|bis)"
+"""Patterns for what people put between the ends of a range."""
 _ORDINALS = {"1": "1st", "2": "2nd", "3": "3rd", "4": "4th", "5": "5th", "-1": "last"}
 _LEAP_YEAR = 2000
 _EASTER = re.compile(r"easter(?: ?([+-]) ?([0-9]{1,2}))?")
 _WEEKDAY = re.compile(rf"(0?[1-9]|1[0-2])-({'|'.join(_ORDINALS.values())})-({'|'.join(WEEKDAYS)})")
 _YEARLY = re.compile(r"(?:--)?(?P<m>[0-9]{1,2})-(?P<d>[0-9]{1,2})|(?P<d2>[0-9]{1,2})\.(?P<m2>[0-9]{1,2})\.?")
 _DATE = re.compile(r"[0-9]{8}|[0-9]{1,4}([-/.])[0-9]{1,2}\1[0-9]{1,4}")
+_TYPED = r"(?:[0-9]{8}|[0-9]{1,4}(?:-[0-9]{1,2}-|/[0-9]{1,2}/|\.[0-9]{1,2}\.)[0-9]{1,4}|[0-9]{1,2}[-.][0-9]{1,2}\.?)"
 _RANGE = re.compile(r"(.+?) ?\.\. ?([0-9].*)")
 _DAY = timedelta(days=1)
 
@@ -44,6 +48,12 @@ def holidays_of(texts: list[str]) -> list[str]:
             if len(found) > MAX_HOLIDAYS:
                 raise ValueError(f"there are more than {MAX_HOLIDAYS} holidays; write a recurring one without its year")
     return sorted(found)
+
+
+def with_ranges(text: str, between: str = rf" ?(?:{DASH}|{RANGE_WORD}|/) ?") -> str:
+    """Rewrites each range, such as "24.12. - 31.12.", with "..". `between` matches what separates its ends."""
+    pattern = rf"(?<![\w./-])({_TYPED})(?:{between})({_TYPED})(?![\w/-]|\.[0-9])"
+    return re.sub(pattern, r"\1..\2", " ".join(text.split()), flags=re.IGNORECASE)
 
 
 def is_date(holiday: str) -> bool:
@@ -85,7 +95,7 @@ def _forms(day: date) -> list[str]:
 
 
 def _read(text: str) -> list[str]:
-    bare = text.strip().lower()
+    bare = with_ranges(text).lower()
     if match := _EASTER.fullmatch(bare):
         return [f"easter{match[1]}{int(match[2])}" if int(match[2] or 0) else "easter"]
     if match := _WEEKDAY.fullmatch(bare):
