@@ -2,6 +2,8 @@
 
 The end of the file is reported only after the whole form was read. A form that is cut, or has a second file, therefore
 stores nothing. Memory is bounded by one piece of the body and MAX_ENVELOPE_BYTES.
+
+python-multipart needs more CPU time, and ignores what follows the last boundary, which here reveals a truncated file.
 """
 
 from __future__ import annotations
