@@ -65,7 +65,6 @@ def test_certificates_have_the_names_of_all_services_and_pods_of_the_chart():
         *(f"{pod}.ftp.example" for pod in pods),
         *(host + suffix for host in hosts for suffix in ("", ".mft", ".mft.svc", ".mft.svc.k8s")),
     }
-    assert "RAFTMFT_SET_CERTIFICATE_NAMES" not in given, "older images would not start"
     assert variables(specs_of(helm_template(values + ",replicas=5"))) == given, "scaling would restart the pods"
     assert "omit any scheme" in helm_template("certificateNames={https://lb.example}").stderr
     assert "must be a list" in helm_template("certificateNames=lb.example").stderr

@@ -3,7 +3,7 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4, Attrs, Verdict
+from raftmft.core.command import Attrs, Verdict
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.runs import PullRunReport
 from raftmft.node.api.operations import V1, Caller
@@ -43,8 +43,8 @@ def partners():
         yield lambda *numbers: many_partners.document(numbers, server, "0 3 * * *")
 
 
-async def site_at(folder, partners, **level):
-    site = Cluster(folder, **level)
+async def site_at(folder, partners):
+    site = Cluster(folder)
     await site.do("POST", "/apply", document=partners(0, 1, 2), secrets=many_partners.SECRETS)
     return site
 
@@ -144,13 +144,6 @@ async def test_a_new_user_does_not_inherit_the_problems_of_a_removed_one(site):
     await site.do("DELETE", "/users/acme")
     await site.do("POST", "/users", name="acme")
     assert not kinds & await problems()
-
-
-async def test_the_overview_works_before_an_upgrade_is_complete(tmp_path, partners):
-    site = await site_at(tmp_path, partners, level=RELEASE_0_4)
-    overview = await site.do("GET", "/users/p00001/overview")
-    assert (overview["rules"]["total"], overview["jobs"]["total"]) == (2, 1)
-    assert await names(site, "users", unused_s=90 * 366 * 86_400) == []
 
 
 async def test_the_pages_of_a_list_contain_each_item_once_in_any_order(site):

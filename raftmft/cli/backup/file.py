@@ -55,8 +55,8 @@ def create(client: Client, output: str, out: str | None, incomplete_audit: bool)
         "file": str(target),
         **{name: made[name] for name in ("cluster", "cluster_id", "index", "time", "root")},
         "bytes": target.stat().st_size,
-        "audit_missing": made.get("audit_missing", 0),
-        "key_export_warning": made.get("key_export_warning", ""),
+        "audit_missing": made["audit_missing"],
+        "key_export_warning": made["key_export_warning"],
     }
     _tell_missing(str(target), told["audit_missing"])
     if told["key_export_warning"]:

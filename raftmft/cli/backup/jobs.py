@@ -140,7 +140,7 @@ def prune(
     A snapshot is diverged if it is newer than the state that this cluster was restored or recovered from, or if another
     cluster made it. It may have the only copy of some files, so only --forget and --forget-diverged delete it.
     """
-    body = {"dry_run": dry_run, "forget": list(forget)} | ({"forget_diverged": True} if forget_diverged else {})
+    body = {"dry_run": dry_run, "forget": list(forget), "forget_diverged": forget_diverged}
     if (pruned := perform(client, output, name, "prune", body, no_wait)) is not None:
         if older := pruned["removed"] - len(pruned["removed_snapshots"]):
             click.echo(f"({counted(older, 'older snapshot')})")
@@ -151,9 +151,9 @@ def prune(
             f"{size_text(max(0, pruned['freed_bytes']))}, leaving {counted(pruned['kept'], 'snapshot')} in "
             f"{size_text(pruned['stored_bytes'])}."
         )
-        for one in pruned.get("diverged_snapshots", ()):
+        for one in pruned["diverged_snapshots"]:
             click.echo(f"Keeping {one['id']}: {one['reason']}.")
-        if pruned.get("diverged"):
+        if pruned["diverged"]:
             click.echo(diverged_note(pruned["diverged"]))
 
 

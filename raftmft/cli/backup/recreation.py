@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, Conflict, NodeCommand, NoSuchRoute
+from raftmft.cli.common.client import Client, Conflict, NodeCommand
 from raftmft.cli.common.inputs import Moment
 from raftmft.cli.common.output import print_json, progress, size_text
 from raftmft.cli.retention.file_restore import Restore, print_restore, require_complete, run_restore
@@ -93,15 +93,10 @@ def restore_removed_folder(client: Client, output: str, body: dict[str, Any], *,
 
 def _start(client: Client, subject: dict[str, Any], as_of: str | None, snapshot: str | None, dry_run: bool) -> Report:
     selection = {key: value for key, value in (("as_of", as_of), ("snapshot", snapshot)) if value}
-    try:
-        with progress("reading the backup"):
-            found: Report = client.call(
-                "POST", f"{ROUTE}/start", {**subject, **selection, "dry_run": dry_run}, timeout_s=LIMIT_S
-            )
-    except NoSuchRoute:
-        raise RaftmftError(
-            "this node runs an older version that cannot restore from a backup; upgrade all members first"
-        ) from None
+    with progress("reading the backup"):
+        found: Report = client.call(
+            "POST", f"{ROUTE}/start", {**subject, **selection, "dry_run": dry_run}, timeout_s=LIMIT_S
+        )
     return found
 
 

@@ -103,7 +103,7 @@ def list_(
     elif not listed["total"]:
         click.echo(f"{target} has no snapshots; create one with raftmft backup run.")
     else:
-        diverged = sum(bool(one.get("diverged")) for one in listed["snapshots"])
+        diverged = sum(bool(one["diverged"]) for one in listed["snapshots"])
         print_table(
             ["SNAPSHOT", "TIME", "STATE", "USERS", "FILES", "SIZE", "CLUSTER"] + ["KEPT"] * bool(diverged),
             [
@@ -116,13 +116,13 @@ def list_(
                     size_text(one["file_bytes"]),
                     f"{one['cluster']} ({one['cluster_id']})",
                 ]
-                + [one.get("diverged")] * bool(diverged)
+                + [one["diverged"]] * bool(diverged)
                 for one in listed["snapshots"]
             ],
         )
         if diverged:
             click.echo(diverged_note(diverged), err=True)
-        if lossy := [one["id"] for one in listed["snapshots"] if one.get("lost_chunks")]:
+        if lossy := [one["id"] for one in listed["snapshots"] if one["lost_chunks"]]:
             click.echo(
                 f"Versions or other content that the cluster had lost are absent from "
                 f"{counted(len(lossy), 'snapshot')}, first from {lossy[0]}. No current file is affected.",

@@ -144,7 +144,7 @@ def add(
     )
     reading = (
         f"Runs download and verify all content {_verified(added)}; if downloads cost money, see --verify-every.\n"
-        if added.get("verify_every_s")
+        if added["verify_every_s"]
         else ""
     )
     say(
@@ -154,7 +154,7 @@ def add(
         f"repository at {added['location']}.\nKeep the passphrase outside the cluster: nothing can be "
         f"restored without it.\n{reading}{following} raftmft backup run {name}",
     )
-    _warn(output, [added.get("storage_warning", "")])
+    _warn(output, [added["storage_warning"]])
 
 
 @target.command(
@@ -198,7 +198,7 @@ def set_(
         f"Changed the backup target {name}: schedule {changed['schedule'] or 'none'}; keeps "
         f"{_kept(changed)}; bandwidth {_rate(changed)}; verifies content {_verified(changed)}.{hint}",
     )
-    _warn(output, [changed.get("storage_warning", "")])
+    _warn(output, [changed["storage_warning"]])
 
 
 @target.command(
@@ -269,7 +269,7 @@ def list_(client: Client, output: str) -> None:
             click.echo(f"{one['name']}: {one['job']['kind']} in progress, {job_text(one['job'])}")
         if one["error"]:
             click.echo(f"{one['name']}: {one['error']}")
-    _warn(output, [one.get("storage_warning", "") for one in listed["targets"]])
+    _warn(output, [one["storage_warning"] for one in listed["targets"]])
 
 
 @target.command(epilog="Example: raftmft backup target remove nas")
@@ -304,7 +304,7 @@ def _kept(one: dict[str, Any]) -> str:
 
 
 def _verified(one: dict[str, Any]) -> str:
-    return f"every {duration_text(period_s)}" if (period_s := one.get("verify_every_s")) else "never"
+    return f"every {duration_text(period_s)}" if (period_s := one["verify_every_s"]) else "never"
 
 
 def _rate(one: dict[str, Any]) -> str:

@@ -16,7 +16,6 @@ from typing import Any
 import trio
 
 from raftmft.cluster.keyexport import LEAST_PASSPHRASE_CHARS, MAX_PASSPHRASE_BYTES, checked_passphrase
-from raftmft.core import levels
 from raftmft.core.ancestors import ancestors_of
 from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.backup.commands import (
@@ -44,7 +43,7 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.backup.agent import Agent
 from raftmft.features.backup.service import CLAIM, BackupService
 from raftmft.features.backup.temporary_storage import storage_warning
-from raftmft.node.api.fields import Field, limit_field, validating
+from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime import schedules
@@ -282,9 +281,7 @@ class BackupTargetsApi:
         body = call.body
         name = call.body["name"]
         location = self._location(body)
-        level = self._machine.settings.level
-        period_s = DEFAULT_VERIFY_EVERY_S if level >= levels.RELEASE_0_4 else 0
-        settings = _changed(TargetSettings(location.url, location.options, verify_every_s=period_s), body, level)
+        settings = _changed(TargetSettings(location.url, location.options, verify_every_s=DEFAULT_VERIFY_EVERY_S), body)
         if len(body["passphrase"]) < LEAST_PASSPHRASE_CHARS:
             raise BadRequest(f"the passphrase must have at least {LEAST_PASSPHRASE_CHARS} characters")
         await self._epoch.barrier()
@@ -303,9 +300,6 @@ class BackupTargetsApi:
 
     def _check_new(self, name: str) -> None:
         backups = self._machine.backups
-        level = self._machine.settings.level
-        if level < levels.FULL_BACKUPS:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.FULL_BACKUPS, level))
         if not NAME.fullmatch(name):
             raise BadRequest(NAME_RULE)
         if backups.target(name) is not None:
@@ -331,7 +325,7 @@ class BackupTargetsApi:
         await self._epoch.barrier()
         body = call.body
         target = self._access.require(call.path["name"])
-        settings = _changed(target.settings, body, self._machine.settings.level)
+        settings = _changed(target.settings, body)
         sealed = target.sealed
         take_over = body.get("take_over", False)
         if "location" in body:
@@ -360,8 +354,6 @@ class BackupTargetsApi:
         new = call.body["new_passphrase"]
         _check_new_passphrase(old, new)
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < levels.RELEASE_0_4:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, level))
         target = self._access.require(call.path["name"])
         location, keys = self._access.unseal(target)
 
@@ -420,14 +412,8 @@ class BackupTargetsApi:
             raise BadRequest("the values of options and credentials must be strings")
         if len(json.dumps([options, credentials])) > MAX_SETTINGS_BYTES:
             raise BadRequest(f"the options and credentials are larger than {MAX_SETTINGS_BYTES >> 10} KiB")
-        level = self._machine.settings.level
-        for name in ("sse", "sse_kms_key_id", "credential_process"):  # older members refuse them
-            if level < levels.RELEASE_0_4 and name in options:
-                raise BadRequest(f"{name}: {levels.not_yet(levels.RELEASE_0_4, level)}")
         location = StorageLocation(body["location"], options, credentials)
         try:
-            if level < levels.RELEASE_0_6 and location.kind == "azure":
-                raise BadRequest(f"Azure Blob Storage: {levels.not_yet(levels.RELEASE_0_6, level)}")
             location.check()
             self._access.check_outside(location)
         except ConfigError as error:
@@ -551,15 +537,13 @@ def _check_new_passphrase(old: str, new: str) -> None:
         raise BadRequest("the new passphrase is the same as the current one; choose another")
 
 
-def _changed(settings: TargetSettings, body: dict[str, Any], level: int) -> TargetSettings:
+def _changed(settings: TargetSettings, body: dict[str, Any]) -> TargetSettings:
     """Applies the fields of a request, other than the location. Raises BadRequest."""
     counts = {name: body.get(f"keep_{name}", settings.keep.get(name, 0)) for name in GENERATIONS}
     try:
         schedule = schedules.schedule_of(body["schedule"]) if "schedule" in body else settings.schedule
     except ValueError as error:
         raise BadRequest(f"schedule: {error}") from None
-    with validating():
-        schedules.check_level(schedule, level)
     settings = replace(
         settings,
         schedule=schedule,
@@ -568,8 +552,6 @@ def _changed(settings: TargetSettings, body: dict[str, Any], level: int) -> Targ
         bandwidth=body.get("bandwidth", settings.bandwidth),
         verify_every_s=body.get("verify_every_s", settings.verify_every_s),
     )
-    if settings.verify_every_s and level < levels.RELEASE_0_4:
-        raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, level))
     if 0 < settings.bandwidth < MIN_BANDWIDTH:
         raise BadRequest(f"the bandwidth must be at least {MIN_BANDWIDTH >> 10} KiB per second, or 0 for no limit")
     if settings.append_only and settings.keep:

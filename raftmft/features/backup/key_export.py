@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.formats import iso, iso_or_none
-from raftmft.core.levels import FULL_BACKUPS
 from raftmft.core.members.key_exports import CURRENT, NONE, OUTDATED, UNKNOWN, export_state, exported_ms
 from raftmft.core.settings import ClusterSettings
 from raftmft.node.api.finding import OK, WARNING, Finding
@@ -41,8 +40,7 @@ def key_export_finding(settings: ClusterSettings, has_good_backup: bool) -> Find
         return Finding(CHECK, OK, "none is needed to restore from a backup target")
     if state == OUTDATED:
         return Finding(CHECK, WARNING, _outdated(settings), ADVICE)
-    # Below level 9, a new export cannot be recorded, so nothing would end the warning.
-    if state == UNKNOWN and settings.key and settings.level >= FULL_BACKUPS:
+    if state == UNKNOWN and settings.key:
         return Finding(CHECK, WARNING, _UNRECORDED, f"if you keep one, {ADVICE}", is_advisory=True)
     return Finding(CHECK, OK, "none is recorded; only the files of raftmft backup create need one")
 

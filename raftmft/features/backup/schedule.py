@@ -7,7 +7,6 @@ from contextlib import suppress
 from raftmft.core.backup.commands import BackupBegin, BackupRewind
 from raftmft.core.backup.jobs import PRUNE, RUN
 from raftmft.core.backup.targets import BackupTarget
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.local_failures import ranked
 from raftmft.features.backup.access import service_of
@@ -87,7 +86,7 @@ class BackupScheduler:
         """Starts the jobs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""
         backups = self._machine.backups
         for target in backups.targets():
-            if self._machine.settings.level >= RELEASE_0_4 and (command := rewind(target, now)) is not None:
+            if (command := rewind(target, now)) is not None:
                 await self._epoch.execute(command)
                 continue
             if (job := due(target, now)) is None or self._machine.settings.is_paused:

@@ -11,7 +11,6 @@ the record names can fetch the blocks.
 from __future__ import annotations
 
 import base64
-import logging
 import os
 from dataclasses import replace
 from itertools import accumulate
@@ -22,13 +21,11 @@ import trio
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.packs import Pack
 from raftmft.core.identity.admins.commands import AdminDid
-from raftmft.core.levels import ADMIN_PANEL
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.backup.key_export import backup_file_warning
 from raftmft.immutable import immutable
-from raftmft.logs.lines import fields
 from raftmft.node.api.fields import Field
 from raftmft.node.api.guard import LOCAL
 from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
@@ -37,8 +34,6 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.snapshots import HEAD_BYTES, MAX_BLOCKS, SnapshotFolder, SnapshotHeader, digest, file_bytes
 from raftmft.raft.snapshotter import Snapshotter
-
-log = logging.getLogger(__name__)
 
 MAX_OPEN_BACKUPS = 2
 """The number of backups that can be fetched at the same time."""
@@ -146,14 +141,11 @@ class BackupsApi:
         }
 
     async def _record(self, call: Call, index: int, size: int) -> None:
-        """Commits the audit record, or raises. Below feature level 3, only the node's log can record the backup."""
+        """Commits the audit record, or raises."""
         route = "the panel" if call.caller.ticket else "the admin socket" if call.caller is LOCAL else "the admin API"
         origin = f" from {call.request.client.host}" if call.request.client and call.caller is not LOCAL else ""
         what = f"backup create: {size} bytes as of entry {index}, through {route}{origin}"
-        if self._state.machine.settings.level >= ADMIN_PANEL:
-            await self._epoch.value(AdminDid(what, call.actor))
-        else:
-            log.warning("%s, by %s", what, call.actor, extra=fields(actor=call.actor, index=index))
+        await self._epoch.value(AdminDid(what, call.actor))
 
     async def _blocks_of(self, packs: list[Pack], may_lack: bool) -> dict[Pack, tuple[int, bytes]]:
         blocks = {}

@@ -48,8 +48,8 @@ class Pools:
             yield Finding(
                 POOL,
                 PROBLEM,
-                f"{one.name} runs version {report.version}, which cannot take part in a pool",
-                "upgrade the gateway",
+                f"{one.name} reports no valid passive ports",
+                "check its --ftp-passive-ports and --ftp-advertise",
             )
         elif differing := [other for other in peers if other.report.passive_ports != report.passive_ports]:
             yield Finding(

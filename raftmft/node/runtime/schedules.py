@@ -23,7 +23,6 @@ from zoneinfo import ZoneInfo, available_timezones
 from cronsim import CronSim, CronSimError
 
 from raftmft.core.expectations.registry import MAX_STEP_BACK_MS
-from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
 
@@ -77,18 +76,6 @@ def split_zone(schedule: str) -> tuple[str, str]:
 def is_interval(schedule: str) -> bool:
     """Returns whether a stored schedule is an interval."""
     return schedule.lower().startswith(_EVERY)
-
-
-def check_level(schedule: str, level: int, *, interval_level: int = RELEASE_0_4) -> None:
-    """Raises ValueError if a member that supports only this feature level could not parse a stored schedule.
-
-    Below level 13, the last word is a time zone if, and only if, it is UTC or a name with a slash.
-    """
-    *fields, last = schedule.split() or [""]
-    was_zone = len(fields) >= _CRON_FIELDS and last[0].isalpha() and ("/" in last or last == "UTC")
-    needed = interval_level if is_interval(schedule) else RELEASE_0_4 * (was_zone != bool(split_zone(schedule)[1]))
-    if level < needed:
-        raise ValueError(f"the schedule '{clipped(schedule, 64)}': {not_yet(needed, level)}")
 
 
 def run_after(schedule: str, moment_ms: int) -> int:

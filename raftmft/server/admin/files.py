@@ -11,10 +11,9 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.fs.browser import ORDERS, FileRow
 from raftmft.core.fs.commands import AdminDiscardUpload
 from raftmft.core.fs.unfinished import UnfinishedLists
-from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, split_ids
 from raftmft.core.names import text_of
-from raftmft.core.outcome import Code, Rejection
+from raftmft.core.outcome import Rejection
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
@@ -259,8 +258,6 @@ class FilesApi:
         """A page ends only between two links, so the names of one link can exceed the limit."""
         await self._epoch.barrier()
         machine = self._state.machine
-        if machine.settings.level < RELEASE_0_4:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, machine.settings.level))
         found: list[dict[str, Any]] = []
         page = {"symlinks": found, "next": None, "scanning": machine.namespace.symlinks.is_scanning}
         last = call.query.get("after", 0)

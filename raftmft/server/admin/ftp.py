@@ -6,7 +6,6 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import OPTION, Change
-from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS, OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS
@@ -141,8 +140,6 @@ class FtpApi:
 
     async def _stored(self) -> tuple[bytes, ...]:
         await self._node.epoch.barrier()
-        if (level := self._node.epoch.level) < PULL_JOBS:
-            raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, level))
         return tuple(self._node.state.machine.options.get(FTP_CAS_KEY))
 
     async def _replace(self, old: tuple[bytes, ...], new: tuple[bytes, ...], actor: str) -> Any:

@@ -6,14 +6,11 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import GC_AUDIT_KEY
-from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.chunks.gc_control import AUDIT, CANCEL, REBUILD, STATUS, GcControl
-from raftmft.node.runtime.errors import Rejected
 from raftmft.server.admin.members import select_members
 from raftmft.text.display import clipped
 
@@ -61,8 +58,6 @@ class GcApi:
         return await self._ask(STATUS, None)
 
     async def _act(self, action: str, call: Call) -> Any:
-        if (level := self._machine.settings.level) < RELEASE_0_4:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         return await self._ask(action, call.body.get("member"))
 
     async def _ask(self, action: str, name: str | None) -> dict[str, Any]:

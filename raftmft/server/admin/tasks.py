@@ -18,7 +18,6 @@ from raftmft.text.display import clipped
 OPERATION = "tasks.list"
 ASK_LIMIT_S = 3.0
 MAX_TASKS = 500
-NEEDS_UPGRADE = "this member's version does not report its tasks; upgrade it to 0.4.0 or later"
 TASKS = {
     "members": [
         {
@@ -45,7 +44,7 @@ class TasksApi:
     def __init__(self, me: str, links: PeerLinks, machine: Machine, runner: TaskRunner) -> None:
         self._machine = machine
         self._runner = runner
-        self._request = MemberRequest(me, links, OPERATION, self._answer, NEEDS_UPGRADE)
+        self._request = MemberRequest(me, links, OPERATION, self._answer)
 
     def operations(self) -> list[ApiOperation]:
         """Returns the operations."""

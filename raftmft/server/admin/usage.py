@@ -11,7 +11,6 @@ from typing import Any
 
 import trio
 
-from raftmft.core.levels import SMALL_FILES
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.api.operations import V1, ApiOperation, Call
@@ -66,11 +65,10 @@ class UsageApi:
 
         node = self._node
         rows = [{"name": node.settings.name, **self._counters()}]
-        if node.epoch.level >= SMALL_FILES:
-            async with trio.open_nursery() as nursery:
-                for member in node.view.members():
-                    if member.id != node.seed.me:
-                        nursery.start_soon(ask, member)
+        async with trio.open_nursery() as nursery:
+            for member in node.view.members():
+                if member.id != node.seed.me:
+                    nursery.start_soon(ask, member)
         return {"members": sorted(rows, key=lambda row: row["name"])}
 
     async def _answer(self, _: str, __: dict[str, Any]) -> dict[str, Any]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from raftmft.cluster.certificates import begins_at
 from raftmft.cluster.renewing import utc
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.api.attention import AttentionEntry
 from raftmft.node.keys.authority import Authority
@@ -20,11 +19,7 @@ def authority_attention(machine: Machine, authority: Authority, now_ms: int) -> 
     rows = authority.rows()
     sentences = []
     if now_ms >= due_ms(authority):
-        advice = (
-            "Upgrade all members, so that it can be replaced."
-            if machine.settings.level < RELEASE_0_4
-            else "It has not been replaced yet; check the clocks and the leader's log."
-        )
+        advice = "It has not been replaced yet; check the clocks and the leader's log."
         end_ms = authority.end_ms()
         sentences.append(f"The cluster's CA {'expires' if now_ms < end_ms else 'expired'} on {_day(end_ms)}. {advice}")
     if utc(now_ms) < begins_at(rows[0].certificate.encode()):

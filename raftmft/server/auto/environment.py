@@ -27,7 +27,7 @@ from raftmft.text.encodings import text_of_bytes
 SECRET = "RAFTMFT_JOIN_SECRET"
 SET = "RAFTMFT_SET_"
 CERTIFICATE_NAMES = "RAFTMFT_CERTIFICATE_NAMES"
-"""Adds to the setting. The chart uses this name, because older images reject unknown variables that begin with SET."""
+"""Adds to the setting, unlike the variable that begins with SET."""
 LEAST_SECRET_CHARS = 32
 LEAST_REPLICAS = 2
 """An operator who scales to fewer pods is shutting the cluster down or recovering it: no member leaves or waits."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.api.finding import WARNING, Finding
 from raftmft.node.runtime.clock_watch import setback_warning
@@ -16,14 +15,9 @@ def clock_problem(machine: Machine, now_ms: int) -> str:
     if not is_ahead(machine.now_ms, now_ms):
         return setback
     lead = age_text((machine.now_ms - now_ms) // 1000)
-    schedules = (
-        "schedules follow the clocks"
-        if machine.settings.level >= RELEASE_0_4
-        else "schedules may be suspended until all members are upgraded"
-    )
     return (
         f"the cluster's recorded time is {lead} ahead of this host's clock, so a clock is or was wrong; "
-        f"{schedules}, but files and audit records get the recorded time until the clocks reach it"
+        "schedules follow the clocks, but files and audit records get the recorded time until the clocks reach it"
         + (setback and f"; {setback}")
     )
 

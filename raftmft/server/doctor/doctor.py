@@ -265,7 +265,7 @@ class Doctor:
                     f"clock of {member.name}",
                     WARNING,
                     "the member does not report its time",
-                    "start or upgrade that member",
+                    "start that member, or see its log",
                 )
             ]
         here = address_text(self._settings.advertise, self._settings.peer_port)

@@ -114,14 +114,14 @@ class PassiveChecks:
             )
 
     def _unknown(self, one: KnownGateway) -> Finding:
-        """Such a gateway reports no failures either, so a suspicion is enough for a warning."""
-        text = f"{one.name}: unknown, because version {one.report.version} does not report them"
+        """The gateway's report is invalid (features/gateways/reports.py), so a suspicion is enough for a warning."""
+        text = f"{one.name}: unknown, because its report is invalid"
         if rivals := self._at_address_of(one, self._pools.outsiders(one)):
             return Finding(
                 RANGE,
                 WARNING,
                 f"{text}; data connections may reach the wrong gateway",
-                f"upgrade the gateway; then, {pool_advice([one, *rivals])}",
+                f"see the gateway's log; then, {pool_advice([one, *rivals])}",
                 is_advisory=True,
             )
         return Finding(RANGE, OK, text)

@@ -29,7 +29,7 @@ class TlsSessionCheck:
         self._request = MemberRequest(node.me, node.links, "doctor.tls_sessions", contained(self._probe))
 
     async def examine(self) -> list[Finding]:
-        """Returns a finding for each such member. Other checks report those that are down or run an older version."""
+        """Returns a finding for each such member. Other checks report those that are down."""
         node = self._node
         names = {one.name: one.id for one in node.view.members() if one.id == node.me or node.view.is_here(one.id)}
         answers = await self._request.ask_all(names.values(), {}, 2 * LIMIT_S)

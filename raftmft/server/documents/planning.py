@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from raftmft.core.as2.options import evidence_losses
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
-from raftmft.core.identity.staging import MAX_CHANGES, MAX_PLANNED_CHANGES
+from raftmft.core.identity.staging import MAX_PLANNED_CHANGES
 from raftmft.core.levels import not_yet
 from raftmft.core.options import DELETE_AFTER_KEY, OPTIONS, TOTP_KEY, TRASH_LIMIT_KEY
 from raftmft.core.retention.audit_expiry import is_shorter
@@ -37,9 +36,8 @@ def fill(plan: ConfigPlan) -> ConfigPlan:
     retention.plan_all(plan, policies)
     for feature in FEATURES:
         feature.plan(plan)
-    limit = MAX_PLANNED_CHANGES if plan.stored.level >= RELEASE_0_4 else MAX_CHANGES
-    if len(plan.changes) > limit:
-        raise ValueError(f"one step makes at most {limit} changes; apply the file in parts")
+    if len(plan.changes) > MAX_PLANNED_CHANGES:
+        raise ValueError(f"one step makes at most {MAX_PLANNED_CHANGES} changes; apply the file in parts")
     return plan
 
 

@@ -16,7 +16,6 @@ from raftmft.core.identity.access.rights import READ, rights_of
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.credentials.totp import CLUSTER, requirement_of
-from raftmft.core.levels import RELEASE_0_4, SAFE_TRASH, not_yet
 from raftmft.core.names import user_name_problem
 from raftmft.core.options import LENGTH_KEY
 from raftmft.core.outcome import Code
@@ -108,8 +107,6 @@ class Onboarding:
 
     async def _web_problem(self) -> str:
         """Returns why nobody can be invited, or ""."""
-        if self._epoch.level < RELEASE_0_4:
-            return not_yet(RELEASE_0_4, self._epoch.level)
         if not await self._is_served(HTTPS):
             return f"nobody can sign in to the web client, because {closed_port(HTTPS)}; set it, and restart the node"
         return ""
@@ -253,7 +250,7 @@ def _proposal(view: ConfigView, folder: str) -> Fields:
         folder,
         USER_PLACEHOLDER,
     )
-    is_whole = view.level < SAFE_TRASH or (exists and view.catalog.stored(FOLDER, folder)[0])
+    is_whole = exists and view.catalog.stored(FOLDER, folder)[0]
     return {"exists": exists, SUBDIRECTORY: rows[0][0] if rows else "" if is_whole else f"/{USER_PLACEHOLDER}"}
 
 

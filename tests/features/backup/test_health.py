@@ -11,7 +11,7 @@ import pytest
 from raftmft.cli.cluster.status_backups import backup_lines
 from raftmft.core import commands as c
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.levels import FULL_BACKUPS, SMALL_FILES
+from raftmft.core.levels import CURRENT
 from raftmft.features.backup.checks import backup_findings
 from raftmft.features.backup.health import describe_targets
 from raftmft.features.backup.metrics import TARGET_COUNTERS, TARGET_GAUGES, measure_targets
@@ -52,7 +52,7 @@ def succeed(cluster: Cluster, at_ms: int = NOW_MS) -> None:
 def lines(cluster: Cluster, at_ms: int = NOW_MS) -> list[str]:
     targets = describe_targets(cluster.machine, at_ms)
     warnings = [f"warning: {warning}" for target in targets for warning in target["warnings"]]
-    return [*backup_lines({"feature_level": FULL_BACKUPS, "backups": targets}), *warnings]
+    return [*backup_lines({"feature_level": CURRENT.newest, "backups": targets}), *warnings]
 
 
 def warned(cluster: Cluster, at_ms: int = NOW_MS) -> list[str]:
@@ -147,10 +147,6 @@ async def test_a_rule_gets_one_event_for_each_problem(cluster: Cluster) -> None:
     assert len(await details()) == 2
     job(cluster, error="second")
     assert (await details())[2:] == ["the last backup of target far failed: second"]
-
-
-async def test_the_trigger_needs_its_feature_level(tmp_path: Path) -> None:
-    assert "needs feature level 9" in await Cluster(tmp_path, SMALL_FILES).refusal(RULE)
 
 
 async def test_export_names_the_targets_and_apply_never_removes_one(cluster: Cluster) -> None:

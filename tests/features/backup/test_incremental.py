@@ -14,7 +14,6 @@ import pytest
 from blake3 import blake3
 
 from raftmft.core.backup.tables import STAMPED
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
 from raftmft.core.commands import AdminDid
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.layout import SPAN_BITS
@@ -60,11 +59,11 @@ SPAN = 1 << SPAN_BITS
 class Site:
     """A state in which each entry has a span of its own, its chunks, and a target."""
 
-    def __init__(self, folder, level=RELEASE_0_4):
+    def __init__(self, folder):
         self.folder = folder
         self.storage = new_storage()
         self.world = World(":memory:")
-        self.world.rise(level)
+        self.world.rise()
         self.db = self.world.machine._db
         self.chunks = {}
         self.runs = 0
@@ -121,16 +120,15 @@ class Site:
 
 
 @pytest.fixture
-def site(request, tmp_path, monkeypatch):
+def site(tmp_path, monkeypatch):
     """Each position is a section of its own, so that no change is found by accident."""
     monkeypatch.setattr(content_list, "MIN_PIECE_IDS", 1)
     monkeypatch.setattr(content_list, "BOUNDARY", b"\xff" * 33)
-    made = Site(tmp_path, getattr(request, "param", RELEASE_0_4))
+    made = Site(tmp_path)
     with closing(made.world.machine), closing(made.repository):
         yield made
 
 
-@pytest.mark.parametrize("site", [PULL_JOBS, RELEASE_0_4], indirect=True)
 def test_the_list_is_exact_while_content_moves_between_all_kinds(site):
     steps = [scene(name) for name, scene in site.scenes.all.items()]
     site.check_run()
@@ -140,7 +138,6 @@ def test_the_list_is_exact_while_content_moves_between_all_kinds(site):
 
 
 @pytest.mark.parametrize("is_mutant", [False, True])
-@pytest.mark.parametrize("site", [RELEASE_0_5], indirect=True)
 @pytest.mark.parametrize("table", sorted(STAMPED))
 def test_each_change_to_an_old_row_is_noticed_by_its_trigger(site, table, is_mutant):
     db = site.db

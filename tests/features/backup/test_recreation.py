@@ -312,5 +312,5 @@ async def test_a_user_is_recreated_from_a_snapshot_of_an_old_release(tmp_path: P
     saved = w.show("user acme")
     w.change("remove user acme")
     w.back_up()
-    await w.restore("user acme")
+    await w.restore("user acme", enable=True)
     assert w.show("user acme") == saved

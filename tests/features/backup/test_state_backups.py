@@ -12,7 +12,7 @@ from blake3 import blake3
 from raftmft.cli.backup.file import fetch
 from raftmft.core import commands as c
 from raftmft.core.audit.packs import MAGIC, Pack
-from raftmft.core.levels import EVENT_ORDER
+from raftmft.core.levels import CURRENT
 from raftmft.errors import NoQuorum
 from raftmft.features.backup.state_api import BackupsApi
 from raftmft.node.api.fields import from_query
@@ -31,12 +31,11 @@ BACKUPS = "/api/v1/backups"
 class Node(World):
     """Stands in for the snapshotter and the audit reader too. The log has `pack_count` synthetic packs."""
 
-    def __init__(self, folder, *, level=EVENT_ORDER, pack_count=0):
+    def __init__(self, folder, *, pack_count=0):
         super().__init__(folder)
-        if level:
-            for member in MEMBERS:
-                self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-            self.ok(c.FeatureRaise(level))
+        for member in MEMBERS:
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", CURRENT.newest))
+        self.ok(c.FeatureRaise(CURRENT.newest))
         self.folder = snapshots.SnapshotFolder(str(folder / "snapshot"))
         self.chunks = {blake3(data).digest(): data for data in (MAGIC + b"%d" % n for n in range(pack_count))}
         self.operations = BackupsApi(self.state, self, self, self.folder, self).operations()
@@ -111,11 +110,6 @@ async def test_only_the_admin_in_the_record_gets_the_blocks(tmp_path):
     block = f"{BACKUPS}/block?number=0&root=" + (await node.client(bearer(ADMIN)).do("POST", BACKUPS))["root"]
     assert (await node.client(another_admin).refused("GET", block))[0] == 404
     assert await node.client(bearer(ADMIN)).do("GET", block)
-
-
-async def test_a_cluster_at_an_old_feature_level_logs_the_backup(tmp_path, caplog):
-    await Node(tmp_path, level=0).client().do("POST", BACKUPS)
-    assert "through the admin socket, by local administrator" in caplog.text
 
 
 def test_a_backup_has_more_blocks_than_one_message_can_list(tmp_path):

@@ -12,11 +12,11 @@ from raftmft.server.doctor.gateways import PassiveChecks, public_addresses
 from raftmft.wire.gateway import Report
 
 PUBLIC = "203.0.113.7"
-OLD = Report("0.4.0", ports={"ftps": 21})
+INVALID = Report("0.4.0", ports={"ftps": 21})
 
 
 def gateway(name="a", pool="", **changes):
-    report = replace(OLD, listen="0.0.0.0", addresses=("10.0.0.1", "127.0.0.1"), passive_ports="61000-61999")
+    report = replace(INVALID, listen="0.0.0.0", addresses=("10.0.0.1", "127.0.0.1"), passive_ports="61000-61999")
     return KnownGateway(name, pool, replace(report, **changes))
 
 
@@ -43,7 +43,7 @@ def test_working_setups_cause_no_warning():
     assert not complaints(gateway(advertise=PUBLIC), gateway("b", advertise="192.0.2.8"), public=[PUBLIC, "192.0.2.8"])
     assert not complaints(gateway(), gateway("b", passive_ports="62000-62999"), has_proxy=True)
     assert not complaints(gateway("a", "p", peers=("b",)), gateway("b", "p", peers=("a",)), has_proxy=True)
-    assert not complaints(KnownGateway("old", "", OLD))
+    assert not complaints(KnownGateway("a", "", INVALID))
 
 
 def test_few_ports_and_a_client_behind_a_firewall_do_not_change_the_exit_code():
@@ -57,7 +57,7 @@ def test_gateways_at_one_address_are_advised_to_form_a_pool():
     found = complaints(gateway(outcomes={"arrived": 1, "timed_out": 5}), gateway("b", "p"), has_proxy=True)
     assert "advisory a: 61000-61999 are also used by b" in found and "run raftmft gateway set a --pool p" in found
     assert "warning a: 5 of the last 6 did not arrive" in found
-    assert complaints(KnownGateway("a", "", OLD), KnownGateway("b", "", OLD)).startswith("advisory a: unknown")
+    assert complaints(KnownGateway("a", "", INVALID), KnownGateway("b", "", INVALID)).startswith("advisory a: unknown")
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_gateways_at_one_address_are_advised_to_form_a_pool():
         ({"peers": ()}, "problem a cannot forward to the gateway b"),
         ({"passive_ports": "62000-62999"}, "the same --ftp-passive-ports"),
         ({"passive_ports": "61000-61029"}, "at least 40 ports"),
-        ({"passive_ports": ""}, "problem a runs version 0.4.0"),
+        ({"passive_ports": ""}, "problem a reports no valid passive ports"),
         ({"unopened_ports": 3}, "cannot open 3 passive ports"),
         ({"outcomes": {"proxy_header": 2}}, "on the passive ports too"),
         ({"outcomes": {"other_address": 2}}, "set proxy.trusted"),
@@ -105,4 +105,6 @@ def test_invalid_parts_of_a_report_are_unknown():
             private_address="run this",
         ).report
     )
-    assert replace(report, version=OLD.version) == OLD and len(report.version) < 200 and "\n" not in report.version
+    assert (
+        replace(report, version=INVALID.version) == INVALID and len(report.version) < 200 and "\n" not in report.version
+    )

@@ -17,7 +17,8 @@ from raftmft.node.api.guard import LOCAL
 from raftmft.node.api.operations import ADMIN, OPERATOR, ROLES, VIEWER, ApiOperation, Call, build
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.server.admin.config import ConfigApi
-from tests.support.node.api_world import Answer, Client, World, bearer
+from tests.support.node.api_world import Answer, Client, bearer
+from tests.support.node.document_world import Cluster
 
 pytestmark = pytest.mark.slow
 
@@ -186,7 +187,7 @@ async def test_every_path_returns_401_without_a_valid_token() -> None:
 
 
 async def test_users_and_their_keys_are_added_changed_and_removed(tmp_path: Path) -> None:
-    world = World(tmp_path)
+    world = Cluster(tmp_path)
     client = Client(UsersApi(world.state, world).operations())  # type: ignore[arg-type]
     assert await client.get("/api/v1/users") == {"users": []}
     await client.do("POST", "/api/v1/users", {"name": "ann", "password": "x", "keys": [KEY], "quota_bytes": 5})
@@ -221,7 +222,7 @@ async def test_users_and_their_keys_are_added_changed_and_removed(tmp_path: Path
 
 
 async def test_config_options_are_read_set_and_validated(tmp_path: Path) -> None:
-    world = World(tmp_path)
+    world = Cluster(tmp_path)
     client = Client(ConfigApi(world.state, world).operations())  # type: ignore[arg-type]
     assert {row["key"]: row["value"] for row in (await client.get("/api/v1/config"))["options"]}["replicas"] == "3"
     assert await client.do("PUT", "/api/v1/config/replicas", {"value": "2"}) == {"value": "2", "done": True}
@@ -235,7 +236,8 @@ async def test_config_options_are_read_set_and_validated(tmp_path: Path) -> None
 
 
 async def test_audit_records_are_filtered_and_paged(tmp_path: Path) -> None:
-    world = World(tmp_path)
+    world = Cluster(tmp_path)
+    earlier = world.machine.audit.count
     users = Client(UsersApi(world.state, world).operations())  # type: ignore[arg-type]
     for name in ("ann", "bob"):
         await users.do("POST", "/api/v1/users", {"name": name})
@@ -243,7 +245,7 @@ async def test_audit_records_are_filtered_and_paged(tmp_path: Path) -> None:
     reader = AuditReader(world.machine.path, None)  # type: ignore[arg-type]
     client = Client(AuditApi(world.state, world, reader).operations())  # type: ignore[arg-type]
     records = (await client.get("/api/v1/audit"))["records"]
-    assert [r["kind"] for r in records] == ["admin"] * 4 + ["login"]
+    assert [r["kind"] for r in records] == ["admin"] * (earlier + 2) + ["login"]
     assert records[-1]["member"] == "n1" and records[-1]["time"] == "2023-11-14T22:13:20.000Z"
     assert (await client.get("/api/v1/audit", user="ann", kind="login"))["records"] == records[-1:]
     assert (await client.get("/api/v1/audit", after=records[2]["index"], limit=1))["records"] == records[3:4]

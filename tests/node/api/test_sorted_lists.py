@@ -24,13 +24,13 @@ def world(tmp_path):
     world = World(tmp_path)
     for name, quota in (("ann", 900), ("Bob", 10_000), ("cat", 80), ("dan", 900), ("eve", 0)):
         world.ok(c.UserAdd(name, quota_bytes=quota))
+    world.rise()
     return world
 
 
 async def test_users_and_sessions_are_sorted_across_pages(world):
     client = world.client()
-    assert await pages(client, "users", "name", sort="-last_login") == ["Bob", "ann", "cat", "dan", "eve"]  # level 1
-    world.rise()
+    assert await pages(client, "users", "name", sort="-last_login") == ["Bob", "ann", "cat", "dan", "eve"]
     for name in ("dan", "ann", "dan", "cat"):
         world.login(name)
     assert await pages(client, "users", "name", sort="name") == ["ann", "Bob", "cat", "dan", "eve"]
@@ -51,7 +51,6 @@ async def test_users_and_sessions_are_sorted_across_pages(world):
 
 
 async def test_files_and_trash_are_searched_and_sorted_across_pages(world, monkeypatch):
-    world.rise()
     client = world.client()
     session = world.login("Bob")
     await client.do("PATCH", f"{V1}/retention", {"path": "/Bob", "trash_s": 86400})

@@ -51,13 +51,17 @@ DAY_MS = 86_400_000
 
 @pytest.fixture
 async def site(tmp_path):
-    cluster = Cluster(tmp_path, PULL_JOBS)
-    await cluster.do(
+    """Only `core` works at this level, so the commands come from a current cluster."""
+    current = Cluster(tmp_path / "current")
+    await current.do(
         "POST",
         "/apply",
         document=many_partners.document((4, 9, 14), "127.0.0.1:9", "0 3 * * *"),
         secrets=many_partners.SECRETS,
     )
+    cluster = Cluster(tmp_path / "old", PULL_JOBS)
+    for command in current.commands:
+        cluster.ok(command)
     return cluster
 
 
@@ -189,6 +193,7 @@ async def test_the_number_of_items_with_the_same_lookup_key_is_limited(site, mon
 
 
 async def test_due_jobs_wait_for_their_turn_and_each_runs_once(site, monkeypatch):
+    upgrade(site)
     monkeypatch.setattr(scheduler, "MAX_UNFINISHED_RUNS", 2)
     pulls = site.machine.pulls
     leader = scheduler.PullScheduler(site.machine, site, None, None)
@@ -227,6 +232,8 @@ async def test_a_timetable_visits_due_and_changed_items_and_all_after_the_clock_
 
 
 async def test_many_items_are_checked_in_the_background(site, monkeypatch, nursery, autojump_clock):
+    upgrade(site)
+    site.ok(c.ConfigSet("password.min_chosen_length", "12"))  # The default after an upgrade needs attention.
     monkeypatch.setattr(checks, "MAX_CHECKED_AT_ONCE", 2)
     features = features_of(site.state)
     kinds = [one.checks for one in features.all() if one.checks is not None]

@@ -12,7 +12,7 @@ from raftmft.core.fs import tree_removal
 from raftmft.core.identity import plans, staging
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange, PlanStep
-from raftmft.core.levels import EVENT_ORDER, RELEASE_0_4, SAFE_TRASH
+from raftmft.core.levels import CURRENT
 from raftmft.core.machine.divergence import POINT_EVERY
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import Manifest
@@ -41,13 +41,13 @@ RULE = json.dumps({**READ_HERE, "on": ["upload"], "actions": [{"line": "delete",
 class Planning(World):
     """`between` is called before each step but the first."""
 
-    def __init__(self, folder, level):
+    def __init__(self, folder):
         super().__init__(folder)
         self.steps = 0
         self.between = lambda: None
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-        self.ok(c.FeatureRaise(level))
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", CURRENT.newest))
+        self.ok(c.FeatureRaise(CURRENT.newest))
 
     async def execute(self, command):
         if isinstance(command, PlanStep):
@@ -67,10 +67,10 @@ class Planning(World):
 
 
 @pytest.fixture
-def w(tmp_path, monkeypatch, request):
+def w(tmp_path, monkeypatch):
     monkeypatch.setattr(plans, "MAX_STEP_COST", 10)
     monkeypatch.setattr(proposing, "PART_BYTES", 500)
-    world = Planning(tmp_path, getattr(request, "param", SAFE_TRASH))
+    world = Planning(tmp_path)
     yield world
     world.machine.close()
 
@@ -85,7 +85,6 @@ async def test_a_long_plan_is_split_into_bounded_entries_and_a_short_one_is_not(
     assert [type(command) for command in w.commands] == [Arrange]
 
 
-@pytest.mark.parametrize("w", [RELEASE_0_4], indirect=True)
 @pytest.mark.parametrize("part_bytes", [100, 500])
 async def test_a_long_plan_is_unpacked_as_it_advances_and_its_parts_do_not_expire(w, monkeypatch, part_bytes):
     def between():
@@ -131,7 +130,6 @@ async def test_a_dry_run_changes_nothing(w):
     assert w.commands == []
 
 
-@pytest.mark.parametrize("w", [SAFE_TRASH, RELEASE_0_4], indirect=True)
 async def test_a_concurrent_change_stops_the_plan_and_the_error_names_the_step(w):
     w.between = lambda: w.apply(c.UserAdd("u25"))
     with pytest.raises(Rejected, match="u25 exists already.*concurrent change.*stopped in step 3 of 4"):
@@ -172,22 +170,6 @@ async def test_a_second_plan_is_rehearsed_after_the_first_has_finished(w):
     with pytest.raises(Rejected, match="u39 exists already$"):
         await w.run([*(user._replace(name=f"v{user.name}") for user in USERS), USERS[-1]])
     assert len(w.users()) == 40
-
-
-@pytest.mark.parametrize("w", [EVENT_ORDER], indirect=True)
-async def test_new_kinds_of_step_are_refused_below_their_feature_level(w):
-    grant = {"folder": "f", "at": "/f", "path": "/", "rights": "all", "subdirectory": "/{user}"}
-    for step in (
-        RuleSet("a", RULE, 0),
-        Change("grant", "user", "u00", grant),
-        Change("set", "user", "u00", {"grants": [grant]}),
-        Change("add", "folder", "f", {"max_directories": 1}),
-        Change("add", "directory", "d", {"template": {"max_directories": 1}}),
-    ):
-        with pytest.raises(Rejected, match="needs feature level 7"):
-            await w.run([USERS[0], step])
-    await w.run([*USERS, Change("add", "folder", "f", {"max_directories": 0})])
-    assert w.commands == [Arrange(encode([*USERS, Change("add", "folder", "f", {})]), "root")]
 
 
 # --- large trees -----------------------------------------------------------------------------------------------------

@@ -21,7 +21,7 @@ from raftmft.cli.rules import rule as rule_command
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core import commands as c
 from raftmft.core.identity.commands import PlanStep
-from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH, SMALL_FILES, TABLES
+from raftmft.core.levels import CURRENT, SAFE_TRASH, TABLES
 from raftmft.core.options import OPTIONS
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.registry import READ_HERE
@@ -97,8 +97,8 @@ async def test_an_upgraded_cluster_exports_that_its_uploads_are_not_inline(tmp_p
     new = Cluster(tmp_path / "new")
     upgraded.ok(c.UserAdd("ann"))
     for member in MEMBERS:
-        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", SMALL_FILES))
-    upgraded.ok(c.FeatureRaise(SMALL_FILES))
+        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", CURRENT.newest))
+    upgraded.ok(c.FeatureRaise(CURRENT.newest))
     exported = await upgraded.export()
     assert (await upgraded.apply_file(exported, prune=True))["changes"] == []
     assert "upload.inline" not in str(await upgraded.api.get(f"{V1}/export/left-out"))
@@ -112,8 +112,8 @@ async def test_only_a_new_cluster_limits_its_voters_and_an_export_says_so(tmp_pa
     new = Cluster(tmp_path / "new")
     assert upgraded.machine.options.voter_limit == 0
     for member in MEMBERS:
-        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", 13))
-    upgraded.ok(c.FeatureRaise(13))
+        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", CURRENT.newest))
+    upgraded.ok(c.FeatureRaise(CURRENT.newest))
     assert (upgraded.machine.options.voter_limit, new.machine.options.voter_limit) == (0, 5)
     left_out = str(await upgraded.api.get(f"{V1}/export/left-out"))
     assert "raft.max_voters=0" in left_out and "ftp.routing=off" in left_out
@@ -415,13 +415,6 @@ async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None
 async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section: str, status: int) -> None:
     cluster.caller = Caller("someone", "operator")
     assert (await cluster.api.ask("POST", f"{V1}/apply", cluster.body(f"{section}:", prune=True))).status == status
-
-
-async def test_below_level_7_an_export_still_applies_to_its_own_cluster(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, EVENT_ORDER)
-    await cluster.do("POST", "/rules", name="r", on=["upload"], actions=["delete"])
-    assert (await cluster.apply_file(await cluster.export(), prune=True))["changes"] == []
-    assert "needs feature level 7" in await cluster.refusal("bans: {192.0.2.1: }")
 
 
 # --- spellings and the schema ------------------------------------------------------------------------------------

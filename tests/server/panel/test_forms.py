@@ -13,7 +13,6 @@ from pydantic import Field, create_model
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.host_keys import HostKey
-from raftmft.core.levels import FULL_BACKUPS, PULL_JOBS
 from raftmft.features.accounts.api.sheet import SheetApi, sheet_of
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.config.common.values import Flag, Size
@@ -309,13 +308,6 @@ async def test_a_sheet_describes_only_the_protocols_that_its_user_may_use(world:
     assert "no member has the setting https_port" in " ".join((await sheet_for("https", {}))["warnings"])
 
 
-async def test_below_level_10_only_remembering_the_address_is_refused(tmp_path: Path) -> None:
-    world = Panel(tmp_path, level=FULL_BACKUPS)
-    await world.panel.do("POST", "/panel/onboard", {"name": "new"})
-    assert (await world.panel.get(f"{V1}/users/new/sheet"))["address_source"] == "members"
-    assert "level 10" in (await world.api.refused("PUT", f"{V1}/config/sftp.public_address", {"value": "a"}))[1]
-
-
 def upload(content: bytes, **more: Any) -> dict[str, Any]:
     return {"file": {"name": "list.csv", "data": base64.b64encode(content).decode()}, **more}
 
@@ -339,18 +331,6 @@ async def test_names_and_addresses_are_imported_found_and_exported(world: Panel)
     await world.do("PATCH", "/users/u1", display_name="", email="none")
     await world.apply_file(exported)
     assert world.machine.catalog.terms("user", "u1") == {"display_name": "Ann Özil", "email": "ann@example.org"}
-
-
-async def test_below_level_13_names_and_addresses_are_refused_but_imports_and_directories_work(tmp_path: Path) -> None:
-    world = Panel(tmp_path, level=PULL_JOBS)
-    await world.panel.do("POST", "/panel/import", upload(b"user,full name,email\nu1,Ann,ann@example.org\n"))
-    assert world.machine.catalog.terms("user", "u1") == {"note": "Ann, ann@example.org"}
-    await world.do("POST", "/directories", name="corp", servers=["ldaps://ldap.example"], base="dc=example")
-    assert "email_attribute" not in world.machine.catalog.terms("directory", "corp")
-    for path, body in (("users/u1", {"email": "ann@example.org"}), ("directories/corp", {"email_attribute": "upn"})):
-        assert "level 13" in (await world.api.refused("PATCH", f"{V1}/{path}", body))[1]
-    assert "level 13" in await world.unchanged_by("/panel/onboard", {"person": True})
-    assert not (await world.apply_file(await world.export()))["changes"]
 
 
 async def test_a_dump_is_imported_and_invalid_files_are_refused_with_their_reasons(world: Panel) -> None:

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.node.api.operations import Caller
 from raftmft.server.panel import search
 from tests.support.node.api_world import Client
@@ -59,11 +58,6 @@ async def test_each_role_finds_only_what_it_can_list(world: Searched) -> None:
     world.caller = Caller("admin token boss", "manager")
     assert await world.found("acme") == ["acme", "acme-desk"] and not world.answer["more"]
     assert not await world.found("/acme/for")
-
-
-async def test_a_user_is_found_by_display_name_and_address_before_the_upgrade(tmp_path: Path) -> None:
-    world = await Searched(tmp_path, RELEASE_0_4).set_up()
-    assert await world.found("road sup") == await world.found("EDI@") == ["acme"]
 
 
 async def test_a_search_lists_the_current_holder_of_a_name_before_the_former_one(world: Searched) -> None:

@@ -17,7 +17,6 @@ import trio
 from raftmft.core.identity.access.fields import USER, Change
 from raftmft.core.identity.commands import TreeRecreate, TreeRestored
 from raftmft.core.identity.restored_trees import COMPLETE, CONFIGURED, EMPTY, Lineage, lineage_of, not_removed
-from raftmft.core.levels import FULL_BACKUPS, not_yet
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.features.backup.sources.accounts import AccountPlan, plan_account
@@ -146,10 +145,7 @@ class Recreation:
         if user_name_problem(request.name) is not None:
             raise BadRequest(f"a {request.kind} name has {NAME_RULE}")
         await self._epoch.barrier()
-        machine = self._state.machine
-        if machine.settings.level < FULL_BACKUPS:
-            raise Rejected(Code.CONFLICT, not_yet(FULL_BACKUPS, machine.settings.level))
-        return lineage_of(machine.catalog, request.kind, request.name)
+        return lineage_of(self._state.machine.catalog, request.kind, request.name)
 
     async def _saved(self, request: RecreationRequest) -> SavedAccount:
         if self._last is not None:

@@ -12,7 +12,6 @@ from operator import itemgetter
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.backup.stamps import Stamps
 from raftmft.core.backup.tables import STAMPED
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.fs.content_registry import KINDS, ordered_contents
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, Manifest, split_ids
 from raftmft.repository.drafts import SnapshotDraft
@@ -49,7 +48,7 @@ class ContentList:
 
     def add_all(self, reader: sqlite3.Connection, info: SnapshotInfo) -> None:
         """Adds all references. The reader's view must not change meanwhile."""
-        stamps = Stamps(reader) if info.level >= RELEASE_0_4 else None
+        stamps = Stamps(reader)
         after: int | None = _BEFORE_ALL
         while after is not None:
             after = self._add_section(reader, stamps, f"section {info.cluster_id} after {after:+020}".encode(), after)
@@ -67,9 +66,9 @@ class ContentList:
         self._end_piece()
         self._draft.mark_audit_packs(b"".join(self._piece_ids), b"".join(pack.chunk_id for pack in packs))
 
-    def _add_section(self, reader: sqlite3.Connection, stamps: Stamps | None, key: bytes, after: int) -> int | None:
+    def _add_section(self, reader: sqlite3.Connection, stamps: Stamps, key: bytes, after: int) -> int | None:
         """Adds the section that begins after a position. Returns its last position, or None for the final section."""
-        if stamps is not None and (known := self._draft.facts.get(key)) is not None:
+        if (known := self._draft.facts.get(key)) is not None:
             end, stamp, chunks = _SECTION.unpack_from(known)
             if stamp == stamps.between(after, end) and self._draft.reuse_contents(known[_SECTION.size :], chunks):
                 return int(end)
@@ -79,7 +78,7 @@ class ContentList:
         with closing(ordered_contents(reader, after, STAMPED)) as rows:
             last = self._add_until_boundary(rows)
         self._end_piece()
-        if stamps is not None and last is not None and len(self.unreadable) == unreadable:
+        if last is not None and len(self.unreadable) == unreadable:
             head = _SECTION.pack(last, stamps.between(after, last), self._chunks)
             self._draft.facts.put(key, head + b"".join(self._piece_ids))
         return last
