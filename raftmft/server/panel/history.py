@@ -37,8 +37,7 @@ class LoadHistory:
     """Samples this node's activity and collects that of the other members.
 
     `counts()` returns the bytes received, bytes sent and operations since startup, and the number of sessions. `url` is
-    the address of this node's panel, or "" if browsers that use another node's panel cannot reach it. `may_tell()`
-    returns whether all members understand these messages.
+    the address of this node's panel, or "" if browsers that use another node's panel cannot reach it.
     """
 
     def __init__(
@@ -47,12 +46,10 @@ class LoadHistory:
         links: PeerLinks,
         counts: Callable[[], tuple[int, int, int, int]],
         url: str,
-        may_tell: Callable[[], bool],
     ) -> None:
         self._me = me
         self._links = links
         self._counts = counts
-        self._may_tell = may_tell
         self._heard: dict[str, tuple[float, Values]] = {}
         self._gave_past: set[str] = set()
         self.samples: deque[Sample] = deque(maxlen=KEPT_S // EVERY_S)
@@ -72,7 +69,7 @@ class LoadHistory:
             before = counts
             at = now
             second = int(time.time())
-            for member in self._links.connected() if self._may_tell() else ():
+            for member in self._links.connected():
                 self._links.send(member, PULSE, msgpack.packb([mine, self.panels[self._me]]))
             self._heard = {member: heard for member, heard in self._heard.items() if now - heard[0] < 1.5 * EVERY_S}
             while self.samples and self.samples[-1][0] >= second:  # the clock was set back
@@ -91,7 +88,7 @@ class LoadHistory:
                 self.samples = deque([*(one for one in past if one[0] < first), *self.samples], self.samples.maxlen)
                 self._gave_past.add(member)  # still ask the others: this member may have just started too
 
-        if self._may_tell() and len(self.samples) != self.samples.maxlen:
+        if len(self.samples) != self.samples.maxlen:
             async with trio.open_nursery() as nursery:
                 for member in sorted(self._links.connected() - self._gave_past)[:4]:
                     nursery.start_soon(ask, member)

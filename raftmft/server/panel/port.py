@@ -9,7 +9,6 @@ from starlette.requests import HTTPConnection
 from starlette.responses import JSONResponse
 
 from raftmft.cluster.wrapping import read_key_file
-from raftmft.core.command import ADMIN_PANEL
 from raftmft.core.options import NOTICE_KEY
 from raftmft.node.api import server
 from raftmft.node.api.fields import Field, validating
@@ -53,7 +52,6 @@ class AdminPort:
             node.links,
             lambda: (*node.workers.moved, node.dispatch.operations, node.workers.sessions),
             url if tickets.is_secure or all_on_one_host else "",
-            lambda: state.machine.settings.level >= ADMIN_PANEL,
         )
         # Counted separately, so that an unresponsive provider cannot lock out administrators who have a password.
         attempts = SignInAttempts(node.logins.record_refusal)
@@ -107,6 +105,7 @@ class AdminPort:
             nursery.start_soon(server.run, Guard(app, None), self._node.listeners.admin_unix)
             nursery.start_soon(server.run, guarded, self._node.listeners.admin, self._node.admin_tls)
             nursery.start_soon(self._node.admin_tls.run)
+            await self._node.level_gate.opened.wait()
             nursery.start_soon(self._history.run)
 
     async def _recognise(self, request: HTTPConnection) -> Caller | None:

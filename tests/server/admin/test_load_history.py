@@ -18,7 +18,7 @@ async def test_history_is_fetched_from_another_member_if_the_first_has_none() ->
     links = SimpleNamespace(
         on_message=lambda *_: None, handle=lambda *_: None, connected=lambda: frozenset(pasts), request=request
     )
-    history = LoadHistory("me", links, lambda: (0, 0, 0, 0), "", lambda: True)
+    history = LoadHistory("me", links, lambda: (0, 0, 0, 0), "")
     await history.fetch_past()
     pasts["old"] = [(600, {"me": [1, 2, 3, 4]})]
     await history.fetch_past()
