@@ -7,7 +7,6 @@ from unittest.mock import AsyncMock
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.features.pulls import attention, directories
 from raftmft.features.pulls.health import summary_of
 from raftmft.features.pulls.model import changed
@@ -119,7 +118,7 @@ def test_archived_files_are_not_fetched_again_through_any_equivalent_path(w):
         ),
         1,
     ):
-        w.ok(c.PullJobSet("in", w.job.version, changed(w.job.settings, given, RELEASE_0_5).encode()))
+        w.ok(c.PullJobSet("in", w.job.version, changed(w.job.settings, given).encode()))
         w.server.put(f"file{number}")
         assert (w.poll().listed, w.poll().listed) == (1, 0)
     connect(w, "bank", "/elsewhere")

@@ -5,10 +5,9 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
 from raftmft.core.inspection.commands import ScreenedRename
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.outcome import Code
 from raftmft.core.rules import move_budget
-from raftmft.features.rules import references, specs
+from raftmft.features.rules import references
 from raftmft.features.rules.api import RulesApi
 from raftmft.node.runtime.state import ReplicatedState
 from tests.support.core.expectations_world import Expecting
@@ -256,8 +255,6 @@ async def test_a_selection_that_cannot_match_is_refused_or_gets_a_warning(w):
         assert text in line
     assert "applies to no file" in references.rules_naming({"r": w.machine.rules.all["r"].spec}, "user", "bob")[0]
     assert "user eve does not exist" in (await w.expect(folder="", path="/eve/in"))["warnings"][0]
-    with pytest.raises(ValueError, match="path: this needs feature level 14"):
-        await specs.changed({}, {"on": ["upload"], "actions": ["delete"], "path": "a"}, None, RELEASE_0_4)
 
 
 def test_the_test_of_a_rule_agrees_with_its_events(w):

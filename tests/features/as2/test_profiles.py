@@ -193,7 +193,7 @@ async def test_a_profile_in_use_is_removed_only_together_with_its_dependents(sit
     assert await site.do("GET", "/as2/identities") == {"identities": []}
 
 
-async def test_bad_requests_are_refused_with_their_cause(site, tmp_path):
+async def test_bad_requests_are_refused_with_their_cause(site):
     weak = pem_of(key_files.generated("weak", 1024, 1)[0])
     for fields, cause in (
         ({"id": "ACME"}, "same pair"),
@@ -216,38 +216,20 @@ async def test_bad_requests_are_refused_with_their_cause(site, tmp_path):
     site.caller = Caller("someone", "operator")
     assert "role admin" in await refusal(site, "PATCH", ACME, allow_unsigned=True)
 
-    old = Cluster(tmp_path / "old", level=13)
-    assert "feature level 14" in await refusal(old, "POST", "/as2/identities", name="a", id="A")
-    assert "feature level 14" in await old.refusal("as2_identities: {a: {id: A}}") and "as2" not in await old.export()
-
 
 @pytest.mark.parametrize("kind", ["T61String", "PrintableString"])
-async def test_a_certificate_that_older_members_cannot_read_needs_level_15(site, tmp_path, kind):
+async def test_a_certificate_that_deviates_from_x509_is_shown_and_exported(site, kind):
     odd, subject = ODD[kind]
     await site.do("POST", f"{ACME}/certificates", certificate=pem_of(odd))
     shown = (await site.do("GET", ACME))["certificates"][1]
     assert (shown["fingerprint"], shown["subject"], shown["pem"]) == (fingerprint_of(odd), subject, pem_of(odd))
     assert not (await site.apply_file(await site.export()))["changes"]
 
-    old = Cluster(tmp_path / "old", level=14)
-    await old.do("POST", "/as2/identities", name="main", id="US", bits=2048)
-    await old.do("POST", "/as2/partners", name="acme", id="ACME", certificate=pem_of(der("old")))
-    assert "feature level 15" in await refusal(old, "POST", f"{ACME}/certificates", certificate=pem_of(odd))
-    listed = {"as2_partners": {"acme": {"id": "ACME", "certificates": [{"certificate": pem_of(odd)}]}}}
-    assert "feature level 15" in await old.refusal(json.dumps(listed))
 
-
-async def test_the_requested_mic_is_exported_and_needs_level_15(site, tmp_path):
+async def test_the_requested_mic_is_exported(site):
     assert (await site.do("PATCH", ACME, requested_mic=True))["requested_mic"] and agreement(site).requested_mic
     exported = await site.export()
     await site.apply_file(exported.replace("requested_mic: true", "requested_mic: false"))
     assert not agreement(site).requested_mic
     await site.apply_file(exported)
     assert agreement(site).requested_mic
-
-    old = Cluster(tmp_path / "old", level=14)
-    await old.do("POST", "/as2/identities", name="main", id="US", bits=2048)
-    await old.do("POST", "/as2/partners", name="acme", id="ACME", requested_mic=False)
-    assert "requested_mic" not in str(old.machine.as2.profiles.rows("SELECT spec FROM as2_partners"))
-    assert "feature level 15" in await refusal(old, "PATCH", ACME, requested_mic=True)
-    assert "feature level 15" in await old.refusal("as2_partners: {acme: {id: ACME, requested_mic: true}}")

@@ -13,7 +13,6 @@ import yaml
 
 from raftmft.core import commands as c
 from raftmft.core.as2.profiles import Identity, Partner
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.node.api.operations import V1
 from tests.support.node.document_world import Cluster
 
@@ -94,17 +93,6 @@ async def test_the_connection_of_a_job_cannot_become_as2(cluster: Cluster) -> No
     )
     _, line = await cluster.api.refused("PATCH", f"{V1}/connections/nas", {"url": AS2["url"], "as2_partner": "acme"})
     assert "job j" in line
-
-
-async def test_an_as2_connection_is_refused_until_the_cluster_is_upgraded(tmp_path: Path) -> None:
-    with closing((old := Cluster(tmp_path, RELEASE_0_4)).machine):
-        assert "needs feature level 14" in await refusal(old)
-
-
-async def test_the_subject_and_headers_need_level_15(tmp_path: Path) -> None:
-    with closing((old := Cluster(tmp_path, RELEASE_0_5)).machine):
-        for fields in ({"as2_subject": "Orders"}, {"as2_headers": ["X-Route: orders"]}):
-            assert "needs feature level 15" in await refusal(old, **fields)
 
 
 async def test_the_subject_and_headers_are_exported_without_their_secret(cluster: Cluster) -> None:

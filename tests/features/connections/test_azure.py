@@ -1,22 +1,17 @@
-"""The URLs, secrets and feature level of Azure connections and backup targets. Nothing is dialed."""
+"""The URLs and secrets of Azure connections and backup targets. Nothing is dialed."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 import yaml
 
-from raftmft.core.levels import RELEASE_0_5
-from raftmft.features.backup.api import BackupTargetsApi
 from raftmft.features.connections import endpoints, urls
 from raftmft.node.api.operations import V1
-from raftmft.node.runtime.errors import BadRequest
 from raftmft.outbound.buckets import azure_login
 from tests.support.node.document_world import Cluster
 from tests.support.repository.azurite import CLIENT_SECRET, KEY
@@ -100,15 +95,3 @@ async def test_a_client_secret_is_not_exported_or_sent_to_another_tenant(cluster
     await cluster.apply_file(json.dumps({"connections": {"bank": exported["bank"] | {"url": f"{URL}/new"}}}))
     server = endpoints.unsealed(endpoints.known("bank", cluster.machine), cluster.vault)
     assert (server.directory, server.password) == ("in/new", CLIENT_SECRET)
-
-
-async def test_azure_needs_level_15_and_other_connections_are_stored_as_before(tmp_path: Path) -> None:
-    old = Cluster(tmp_path, RELEASE_0_5)
-    assert "needs feature level 15" in await refusal(old, "POST", "/connections", name="a", url=URL, azure_secret=KEY)
-    assert "needs feature level 15" in await old.refusal(json.dumps({"connections": {"a": {"url": URL}}}))
-    await old.do("POST", "/connections", name="b", url="ftps://acme@host.example", password="password")
-    assert "azure" not in str(endpoints.known("b", old.machine).spec)
-    old.machine.close()
-    machine: Any = SimpleNamespace(settings=SimpleNamespace(level=RELEASE_0_5))
-    with pytest.raises(BadRequest, match="needs feature level 15"):
-        BackupTargetsApi(machine, Mock(), Mock(), "n1")._location({"location": URL, "credentials": {"secret": KEY}})

@@ -16,7 +16,6 @@ from typing import Any
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import PULL_JOBS, WEB_ACCESS
 from raftmft.features.connections import endpoints
 from raftmft.features.connections import pins as connection_pins
 from raftmft.features.connections import urls as connection_urls
@@ -246,30 +245,10 @@ async def test_operators_see_connections_and_only_admins_change_or_test_them(clu
     assert "role operator" in await refusal(cluster, "GET", "/connections")
 
 
-async def test_connections_need_feature_level_12(tmp_path: Path) -> None:
-    old = Cluster(tmp_path, WEB_ACCESS)
-    assert await old.do("GET", "/connections") == {"connections": []} and "connections" not in await old.export()
-    for line in (
-        await refusal(old, "POST", "/connections", name="bank", **SFTP),
-        await refusal(old, "POST", "/rules", name="r", on=["upload"], actions=[PUSH]),
-        await old.refusal("connections: {bank: {url: 'ftps://acme@h'}}"),
-    ):
-        assert "needs feature level 12" in line
-    old.machine.close()
-
-
-async def test_options_that_older_members_would_ignore_need_level_13(tmp_path: Path) -> None:
-    old = Cluster(tmp_path, PULL_JOBS)
-    assert (await add(old, S3 | {"legacy_algorithms": False}))["legacy_algorithms"] is False
-    assert "legacy_algorithms" not in endpoints.known("bank", old.machine).spec
-    for line in (
-        await refusal(old, "PATCH", "/connections/bank", **S3, legacy_algorithms=True),
-        await refusal(old, "PATCH", "/connections/bank", s3_sse="AES256"),
-        await refusal(old, "PATCH", "/connections/bank", s3_credential_process="/opt/keys"),
-        await old.refusal("connections: {new: {url: 'ftps://acme@h', legacy_algorithms: true}}"),
-    ):
-        assert "needs feature level 13" in line
-    old.machine.close()
+async def test_optional_fields_are_not_stored_while_they_are_empty(cluster: Cluster) -> None:
+    assert (await add(cluster, S3 | {"legacy_algorithms": False}))["legacy_algorithms"] is False
+    stored = endpoints.known("bank", cluster.machine).spec
+    assert stored.keys().isdisjoint({"legacy_algorithms", "parallel", "azure_tenant"})
 
 
 async def test_a_credential_process_and_keys_replace_each_other(cluster: Cluster) -> None:

@@ -11,7 +11,6 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.levels import PULL_JOBS
 from raftmft.errors import ConfigError
 from raftmft.features.connections import mounts, urls
 from raftmft.features.connections.probe import probe_directory
@@ -65,12 +64,9 @@ async def test_a_directory_needs_no_secrets_and_survives_export_and_apply(cluste
     assert (await cluster.do("POST", "/connections/nas/test"))["error"].startswith("n1 does not allow /mnt/my nas;")
 
     other = Cluster(tmp_path / "other")
-    old = Cluster(tmp_path / "old", PULL_JOBS)
     await other.apply_file(text := await cluster.export())
     assert await other.export() == text
-    assert "needs feature level 13" in await old.refusal("connections: {nas: {url: /mnt/nas}}")
-    for one in (other, old):
-        one.machine.close()
+    other.machine.close()
 
 
 @pytest.mark.parametrize("outer", ["/mnt/nas/", "file:///mnt/nas"])

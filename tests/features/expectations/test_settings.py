@@ -6,8 +6,6 @@ from itertools import islice
 
 import pytest
 
-from raftmft.core.command import RELEASE_0_6
-from raftmft.core.levels import FULL_BACKUPS, RELEASE_0_4
 from raftmft.features.expectations.model import changed
 from raftmft.features.expectations.schedule import Schedule
 from raftmft.node.api.operations import V1
@@ -145,32 +143,17 @@ async def test_export_and_apply(tmp_path):
     assert list(first.machine.expectations.store.names()) == ["pickup"]
 
 
-async def test_business_days_need_feature_level_13(tmp_path):
-    cluster = Cluster(tmp_path, RELEASE_0_4 - 1)
-    document = "expectations: {e: {user: ann, by: 06:00, names: '{{date}}', date_offset: -1, offset_days: DAYS}}"
-    assert "feature level 13" in await cluster.refusal(document.replace("DAYS", "business"))
-    await cluster.apply_file(document.replace("DAYS", "calendar"))
+async def test_calendar_days_are_not_stored_because_they_are_the_default(tmp_path):
+    cluster = Cluster(tmp_path)
+    await cluster.apply_file(
+        "expectations: {e: {user: ann, by: 06:00, names: '{{date}}', date_offset: -1, offset_days: calendar}}"
+    )
     assert "offset_days" not in cluster.machine.expectations.store.get("e").spec
-    _, line = await cluster.api.refused("PATCH", f"{V1}/expectations/e", {"offset_days": "business"})
-    assert "feature level 13" in line
 
 
-async def test_expectations_need_feature_level_10(tmp_path):
-    cluster = Cluster(tmp_path, FULL_BACKUPS)
-    assert "expectations" not in await cluster.export()
-    assert await cluster.api.get(f"{V1}/expectations") == {"expectations": []}
-    assert "feature level 10" in await cluster.refusal("expectations: {e: {user: ann, by: 06:00}}")
-    for route, body in (
-        ("expectations", {"user": "ann", "by": "06:00"}),
-        ("rules", {"on": ["file-missed"], "actions": ["webhook url=https://example.com/in"]}),
-    ):
-        assert "feature level 10" in (await cluster.api.refused("POST", f"{V1}/{route}", {"name": "e", **body}))[1]
-
-
-async def test_notify_needs_feature_level_15_and_apply_does_not_drop_it_silently(tmp_path):
+async def test_apply_does_not_drop_notify_silently(tmp_path):
     document = "users: {ann: {}}\nexpectations: {e: {user: ann, by: 06:00, notify: ops@example.org}}"
-    assert "feature level 15" in await Cluster(tmp_path / "old", RELEASE_0_6 - 1).refusal(document)
-    cluster = Cluster(tmp_path / "new")
+    cluster = Cluster(tmp_path)
     assert "not an email address" in await cluster.refusal(document.replace("@", "."))
     assert "raftmft mail set" in (await cluster.apply_file(document))["warnings"][-1]
     assert (await cluster.apply_file(await cluster.export()))["changes"] == []

@@ -4,10 +4,9 @@ import pytest
 
 from raftmft.cli.files.visibility import HiddenFiles
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.features.imports.api import ImportsApi
 from tests.support.core.tenant_world import change
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.api_world import Client, World
 
 pytestmark = pytest.mark.slow
 
@@ -53,10 +52,8 @@ async def test_an_import_warns_once_about_files_that_their_owner_will_not_see(
     tmp_path, changes, destination, file, expected
 ):
     world = World(tmp_path)
-    for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, member.id.encode(), "1", RELEASE_0_4))
+    world.rise()
     for command in (
-        c.FeatureRaise(RELEASE_0_4),
         change("add group team"),
         change("add user ann", groups=["team"]),
         c.UserAdd("bob"),

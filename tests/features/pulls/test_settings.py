@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, WEB_ACCESS
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import PullRunReport
@@ -81,13 +80,13 @@ def problems(cluster: Cluster) -> dict[str, str]:
     ],
 )
 def test_settings_are_read_as_people_write_them(given, field, value):
-    assert fields_in(changed(None, BASE | given, PULL_JOBS))[field] == value
+    assert fields_in(changed(None, BASE | given))[field] == value
 
 
 def test_a_job_that_stops_moving_files_loses_its_destination():
-    moving = changed(None, BASE | {"after": "move", "move_to": "done"}, PULL_JOBS)
-    assert changed(moving, {"names": "*.xml"}, PULL_JOBS).move_to == "done"
-    assert changed(moving, {"after": "delete"}, PULL_JOBS).move_to == ""
+    moving = changed(None, BASE | {"after": "move", "move_to": "done"})
+    assert changed(moving, {"names": "*.xml"}).move_to == "done"
+    assert changed(moving, {"after": "delete"}).move_to == ""
 
 
 async def test_mistakes_are_refused_with_the_next_step(cluster):
@@ -149,13 +148,6 @@ async def test_only_an_admin_changes_a_job_or_runs_a_disabled_one(cluster):
         ("POST", "/apply", cluster.body(JOB)),
     ):
         assert (await cluster.api.refused(method, V1 + path, body))[0] == 403
-
-
-async def test_jobs_need_feature_level_12(tmp_path):
-    cluster = Cluster(tmp_path, WEB_ACCESS)
-    assert "jobs" not in await cluster.export() and await cluster.do("GET", "/jobs") == {"jobs": []}
-    assert "level 12" in (await cluster.api.refused("POST", f"{V1}/jobs", {"name": "in", **BASE}))[1]
-    assert "level 12" in await cluster.refusal(JOB)
 
 
 async def test_an_export_rebuilds_the_jobs_and_applying_it_again_keeps_their_records(cluster, tmp_path):
@@ -304,16 +296,6 @@ async def test_former_archives_survive_apply_and_export_until_they_are_cleared(c
     again, lifted = (await other.do("PATCH", "/jobs/in", former_archives=[], exclude=[]))["warnings"]
     assert "again, and deletes them" in again and "no longer excludes /old" in lifted
     assert "out/2027 again" in (await cluster.do("PATCH", "/jobs/in", **{"from": "out/2027"}))["warnings"][0]
-
-
-async def test_below_level_14_exclusions_are_refused_and_another_archive_causes_a_warning(tmp_path):
-    cluster = Cluster(tmp_path, RELEASE_0_4)
-    await cluster.do("POST", "/connections", name="bank", url="ftpes://u@bank.example/home", password="secret")
-    await cluster.apply_file(ACCOUNTS + MOVING)
-    assert "level 14" in (await cluster.api.refused("PATCH", f"{V1}/jobs/in", {"exclude": ["old"]}))[1]
-    assert "slash" in (await cluster.api.refused("PATCH", f"{V1}/jobs/in", {"move_to": "/done"}))[1]
-    assert "out/2026 again" in (await cluster.do("PATCH", "/jobs/in", move_to="out/2027"))["warnings"][0]
-    assert "[" not in cluster.machine.pulls.job("in").settings.encode()
 
 
 async def test_a_recursive_job_is_advised_to_exclude_archives_and_directories_in_negated_patterns(cluster):

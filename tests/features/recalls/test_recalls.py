@@ -16,7 +16,6 @@ from raftmft.server.offline.comparison import authorities
 from tests.support.core import inspections
 from tests.support.core.expectations_world import Expecting
 from tests.support.core.machine_world import content, path
-from tests.support.core.recalls_world import Recalling
 from tests.support.core.tenant_world import change
 from tests.support.core.transfers_world import digest
 
@@ -281,19 +280,6 @@ async def test_a_moved_file_awaits_collection_but_does_not_count_as_an_arrival()
     x.ok(c.FileRecall("/:f/a", file["id"], file["version"], "/:g/a", x.machine.browser.locate("/:g")[1].uid))
     assert [len(x.machine.expectations.collection.waiting(name, 9)) for name in ("old", "new")] == [0, 1]
     assert not x.arrived("due")
-
-
-async def test_a_cluster_that_is_being_upgraded_refuses_the_command(tmp_path):
-    class Old(Recalling):
-        def rise(self):
-            super().rise(13)
-
-    w = Old(tmp_path / "state.db")
-    w.policy("/ann", trash_s=60)
-    w.send("a")
-    w.send("a", 20)
-    assert "needs feature level 14" in await w.refusal("/ann/a")
-    assert w.kept("/ann/a") == w.users_trash() == [10]
 
 
 @pytest.mark.parametrize("is_reported_first", [True, False])

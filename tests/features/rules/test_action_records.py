@@ -7,7 +7,6 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.audit.kinds import ActionResult, ActionStep
-from raftmft.core.levels import EXPECTED_FILES, FULL_BACKUPS
 from raftmft.core.manifest import Manifest
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules.actions.base import PLACEHOLDERS, ActionKind
@@ -19,13 +18,13 @@ from raftmft.node.egress.answers import sanitized
 from raftmft.node.egress.errors import Failed
 from raftmft.node.egress.http import Answer
 from raftmft.node.keys.vault import Vault
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.api_world import Client, World
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def w(tmp_path, monkeypatch, request):
+def w(tmp_path, monkeypatch):
     """The action `try` gives the answers in `w.answers`, and `rewrite` writes a file."""
 
     async def answer(_options, _job):
@@ -53,10 +52,7 @@ def w(tmp_path, monkeypatch, request):
         )
         monkeypatch.setitem(kinds, "rewrite", ActionKind({"overwrite": "no", "exists": ""}, len, None, rewrite))
     world = World(tmp_path)
-    level = getattr(request, "param", EXPECTED_FILES)
-    for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-    world.ok(c.FeatureRaise(level))
+    world.rise()
     world.ok(c.UserAdd("ann"))
     vault = Vault(world.state, world, lambda: bytes(32))
     world.api = Client(RulesApi(world.state, world, vault, AuditReader(world.machine.path, None)).operations())
@@ -114,13 +110,6 @@ async def test_a_failed_file_action_and_the_drop_of_its_event_are_recorded(w, nu
     failed, dropped = (ActionResult.parse(one[-1]) for one in attempts(w))
     assert failed.state == "failed" and failed.answer and dropped == ("failed", "dropped by root")
     assert any("is given up" in record["target"] for record in w.machine.audit.query(kind="admin"))
-
-
-@pytest.mark.parametrize("w", [FULL_BACKUPS], indirect=True)
-async def test_attempts_are_not_recorded_below_the_feature_level(w, nursery, autojump_clock):
-    await deliver(w, nursery, ["move to=b", "try"], Failed("no", final=True))
-    w.ok(c.EventRetry((1,), True, "root"))
-    assert not attempts(w) and [type(one) for one in w.commands] == [c.EventAction, c.EventStep]
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,6 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.core.levels import EVENT_ORDER
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import delivery, dispatcher, results
@@ -23,7 +22,7 @@ from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
-from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
+from tests.support.node.api_world import NOW_MS, Client, World
 from tests.support.node.chunk_cluster import Cluster
 from tests.support.node.sweeping import contents_of, without_threads
 
@@ -39,9 +38,7 @@ class Node(World):
 
     def __init__(self, folder):
         super().__init__(folder)
-        for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", EVENT_ORDER))
-        self.ok(c.FeatureRaise(EVENT_ORDER))
+        self.rise()
         self.ok(c.UserAdd("ann"))
         self.session = self.login("ann")
         self.size = self.stored = self.produced = 0

@@ -10,7 +10,6 @@ from contextlib import closing
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
 from raftmft.features.rules.actions import bodies, notification
 from raftmft.features.rules.batches import BatchScheduler
 from raftmft.features.rules.facts import placeholder_values
@@ -26,7 +25,7 @@ DAY_MS = 86_400_000
 
 @pytest.fixture
 def node(tmp_path):
-    return Node(tmp_path, RELEASE_0_5)
+    return Node(tmp_path)
 
 
 async def look(node, after_ms=0):
@@ -75,8 +74,7 @@ async def test_a_failed_file_holds_back_the_marker_and_failure_actions_get_the_w
 
 
 @pytest.mark.parametrize("senders", ["ann", "ann, bob"])
-async def test_the_default_messages_of_a_batch_name_its_senders_if_there_are_several(tmp_path, senders):
-    node = Node(tmp_path, RELEASE_0_6)
+async def test_the_default_messages_of_a_batch_name_its_senders_if_there_are_several(node, senders):
     await node.rule("delete", batch_marker="*.done")
     node.upload(b"x.done", b"1")
     assert await look(node)
@@ -130,8 +128,3 @@ async def test_a_marker_without_files_gets_no_archive(node):
 async def test_a_rule_that_cannot_have_batches_is_refused(node, fields, error):
     with pytest.raises(Exception, match=error):
         await node.rule("copy to={{count}}/", **fields)
-
-
-async def test_the_placeholder_senders_needs_feature_level_15(node):
-    with pytest.raises(Exception, match="senders: .*feature level 15"):
-        await node.rule("copy to={{senders}}/", batch_marker="*.done")

@@ -6,7 +6,6 @@ from unittest.mock import AsyncMock
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.rules.batches import repairs
 from raftmft.core.rules.corrections.commands import PushClaim, PushConfirm
 from raftmft.features.rules.model import KINDS
@@ -70,7 +69,7 @@ class Site(PushingNode):
 
 @pytest.fixture
 def site(tmp_path, monkeypatch):
-    made = Site(tmp_path, RELEASE_0_6)
+    made = Site(tmp_path)
     monkeypatch.setitem(KINDS, "webhook", replace(KINDS["webhook"], perform=AsyncMock(side_effect=Failed("down"))))
     monkeypatch.setitem(KINDS, "push", replace(KINDS["push"], perform=made.push))
     return made

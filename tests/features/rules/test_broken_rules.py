@@ -7,13 +7,12 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import MAX_TEXT, Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.feature import RulesFeature
 from raftmft.features.rules.problems import MAX_PROBLEMS
 from raftmft.features.rules.references import rules_naming
 from raftmft.node.keys.vault import Vault
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.api_world import Client, World
 from tests.support.node.features import features_of
 
 pytestmark = pytest.mark.slow
@@ -24,12 +23,9 @@ SCAN = {"on": ["inspect"], "actions": ["icap url=icap://scanner.example/av"]}
 
 
 @pytest.fixture
-def w(tmp_path, request):
+def w(tmp_path):
     world = World(tmp_path)
-    level = getattr(request, "param", SAFE_TRASH)
-    for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-    world.ok(c.FeatureRaise(level))
+    world.rise()
     for thing in ("group a", "group b", "folder in", "folder bad"):
         arrange(world, "add", thing)
     vault = Vault(world.state, world, lambda: bytes(32))
@@ -156,12 +152,6 @@ async def test_a_long_rule_continues_in_further_records(w):
     heads, parts = zip(*(record.split(": ", 1) for record in records(w)), strict=True)
     assert heads == tuple(f"rule add r (part {n} of 3)" for n in (1, 2, 3)) and max(map(len, records(w))) <= MAX_TEXT
     assert "".join(parts).endswith(f"users={','.join(users)}; action 1: delete")
-
-
-@pytest.mark.parametrize("w", [EVENT_ORDER], indirect=True)
-async def test_records_keep_their_old_text_until_all_members_are_upgraded(w):
-    await add(w)
-    assert records(w) == ["rule add r"]
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,6 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.core.levels import AUTOMATION, EVENT_ORDER, RELEASE_0_5
 from raftmft.core.manifest import Manifest
 from raftmft.core.rules.actions.commands import EventAction
 from raftmft.core.rules.commands import EventRetry, EventStep
@@ -26,7 +25,7 @@ from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.node.api.expiries import Expiry
 from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
-from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
+from tests.support.node.api_world import NOW_MS, Client, World
 
 pytestmark = pytest.mark.slow
 
@@ -35,7 +34,7 @@ DAY_MS = 86_400_000
 
 
 @pytest.fixture
-def w(tmp_path, monkeypatch, request):
+def w(tmp_path, monkeypatch):
     async def perform(options, job):
         world.job = job
         world.tried.append((job.key, options["secret"]))
@@ -44,10 +43,7 @@ def w(tmp_path, monkeypatch, request):
     for kinds in (ACTIONS, KINDS):
         monkeypatch.setitem(kinds, "try", ActionKind({"secret": ""}, len, None, perform, ("secret",)))
     world = World(tmp_path)
-    level = getattr(request, "param", EVENT_ORDER)
-    for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-    world.ok(c.FeatureRaise(level))
+    world.rise()
     world.ok(c.UserAdd("ann"))
     vault = Vault(world.state, world, lambda: bytes(32))
     world.tried = []
@@ -84,15 +80,6 @@ async def rule(w, **fields):
 async def test_a_rule_that_could_not_work_gets_a_one_line_error(w, fields, says):
     status, line = await w.api.refused("POST", RULES, {"name": "r", "on": ["upload"], "actions": ["delete"], **fields})
     assert status == 400 and says in line
-
-
-@pytest.mark.parametrize("w", [AUTOMATION], indirect=True)
-async def test_an_option_that_older_members_cannot_run_needs_the_new_level(w):
-    body = {"name": "r", "on": ["upload"], "actions": ["move to=a exists=number"]}
-    assert "needs feature level 6" in (await w.api.refused("POST", RULES, body))[1]
-    for newer in ({"protocols": "https", "actions": ["delete"]}, {"actions": ["move to={{protocol}}/"]}):
-        assert "needs feature level 11" in (await w.api.refused("POST", RULES, body | newer))[1]
-    assert "level 13" in (await w.api.refused("POST", RULES, body | {"actions": ["move to=a/{{sent_name}}"]}))[1]
 
 
 @pytest.mark.parametrize(
@@ -135,21 +122,6 @@ def upload(w, session, name, size):
     w.ok(c.Publish(session, begun["upload"], Manifest(size, 0, bytes(32) * bool(size)), begun["placement"]))
 
 
-@pytest.mark.parametrize("w", [AUTOMATION], indirect=True)
-async def test_without_results_the_source_is_not_sent_instead(w, nursery, autojump_clock):
-    await rule(
-        w,
-        on=["upload"],
-        attempts=1,
-        actions=["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "command run=/bin/true"],
-    )
-    upload(w, w.login("ann"), b"a", 1)
-    w.ok(EventStep(1, 0))
-    nursery.start_soon(w.deliver)
-    await until(lambda: w.machine.events.get(1).error)
-    assert "needs feature level 6" in w.machine.events.get(1).error
-
-
 async def test_the_next_attempt_gets_the_saved_progress_after_the_requested_delay(w, nursery, autojump_clock):
     async def half():
         if not w.job.progress:
@@ -161,17 +133,10 @@ async def test_the_next_attempt_gets_the_saved_progress_after_the_requested_dela
     w.login("ann")
     nursery.start_soon(w.deliver)
     await until(lambda: w.machine.rules.counts()["done"])
-    assert [one.delay_ms for one in w.commands if isinstance(one, EventStep) and one.error] == [7_200_000]
+    assert [one.delay_ms for one in w.commands if isinstance(one, c.EventAttempt) and one.error] == [7_200_000]
     assert w.job.progress == "half done"
 
 
-async def test_failure_actions_need_the_new_level(w):
-    for newer in ({"on_failure": ["delete"]}, {"on": ["action-failed"]}, {"actions": ["move to={{error}}"]}):
-        body = {"name": "r", "on": ["upload"], "actions": ["try"], **newer}
-        assert "needs feature level 14" in (await w.api.refused("POST", RULES, body))[1]
-
-
-@pytest.mark.parametrize("w", [RELEASE_0_5], indirect=True)
 @pytest.mark.parametrize(("order", "attempts"), [("session", 2), ("sender", 1)])
 async def test_bad_input_skips_retries_only_with_sender_order_and_its_error_hides_secrets(
     w, nursery, autojump_clock, order, attempts
@@ -192,7 +157,6 @@ async def test_bad_input_skips_retries_only_with_sender_order_and_its_error_hide
     assert w.job.facts["error"] == "HIDDEN at https://example.com" and shown["on_failure"] == ["try secret=HIDDEN"]
 
 
-@pytest.mark.parametrize("w", [RELEASE_0_5], indirect=True)
 async def test_a_retried_event_waits_for_the_attempt_of_its_successor(w, nursery, autojump_clock):
     await rule(w, order="sender")
     w.behave = (finish := trio.Event()).wait
@@ -232,7 +196,7 @@ def test_placeholder_values_cannot_escape_the_target_directory():
 
 
 async def test_a_receiver_that_hangs_is_tried_with_growing_delays_and_given_up(w, nursery, autojump_clock):
-    await rule(w, attempts=4, parallel=2)
+    await rule(w, attempts=4, parallel=2, order="session")
     await w.api.do("PATCH", f"{RULES}/r", {"actions": (await w.api.get(f"{RULES}/r"))["actions"]})
     w.behave = trio.sleep_forever
     for member in ("id-n1",) * 3 + ("id-n2",):

@@ -13,7 +13,7 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.connections.outages import retry_period_ms
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6
+from raftmft.core.levels import CURRENT, RELEASE_0_4
 from raftmft.core.pulls.jobs import JobSettings
 from raftmft.core.pulls.runs import PullRunReport
 from raftmft.core.rules.destinations.health import KEY_REFUSED, LOGIN_DELAYS_MS, REFUSED, Destination
@@ -74,7 +74,7 @@ class Site(World):
 
     async def rule(self, *actions, name="r", **fields):
         rule = {"on": ["login"], "order": "session", "actions": list(actions), **fields}
-        spec = await specs.changed({}, rule, self.vault, self.level)
+        spec = await specs.changed({}, rule, self.vault)
         self.ok(c.RuleSet(name, json.dumps(spec), getattr(self.machine.rules.all.get(name), "version", 0)))
 
     def arrive(self, count, user="ann"):
@@ -142,8 +142,8 @@ async def w(tmp_path, monkeypatch, autojump_clock, nursery, request):
     for module in ("rules.dispatcher", "connections.api"):
         monkeypatch.setattr(f"raftmft.features.{module}.now_ms", lambda: w.now_ms)
     for member in IDS:
-        w.ok(c.MemberBoot(member, b"nonce", "1", RELEASE_0_6))
-    for command in (c.FeatureRaise(getattr(request, "param", RELEASE_0_6)), c.UserAdd("ann"), c.UserAdd("bob")):
+        w.ok(c.MemberBoot(member, b"nonce", "1", CURRENT.newest))
+    for command in (c.FeatureRaise(getattr(request, "param", CURRENT.newest)), c.UserAdd("ann"), c.UserAdd("bob")):
         w.ok(command)
     w.vault = Vault(w.state, w, lambda: bytes(32))
     w.api = Client(ConnectionsApi(w.machine, w, w.vault, None).operations())
@@ -334,12 +334,10 @@ async def test_a_pause_uses_no_attempts_survives_changes_and_ends_on_time(w, aut
 
 @pytest.mark.parametrize("w", [RELEASE_0_4], indirect=True)
 async def test_events_from_before_the_upgrade_join_their_queue(w, autojump_clock):
-    for request in (("POST", f"{BANK}/pause", {}), ("PATCH", BANK, {"parallel": 1})):
-        assert "level 14" in (await w.api.refused(*request))[1]
     await w.rule(PUSH)
     w.behave = refuses_logins
     w.arrive(9)
-    w.ok(c.FeatureRaise(RELEASE_0_5))
+    w.ok(c.FeatureRaise(CURRENT.newest))
     await trio.sleep(10)
     assert len(w.tried) == 1
 
@@ -525,10 +523,9 @@ async def test_an_event_whose_key_is_refused_fails_when_its_attempts_would_have_
     assert w.count("failed") == 1
 
 
-@pytest.mark.parametrize(("w", "password"), [(RELEASE_0_5, ""), (RELEASE_0_6, "p")], indirect=["w"])
-async def test_a_key_keeps_the_long_delay_with_a_password_and_below_level_15(w, autojump_clock, password):
+async def test_a_key_keeps_the_long_delay_with_a_password(w, autojump_clock):
     await w.use_key()
-    await w.api.do("PATCH", BANK, {"password": password})
+    await w.api.do("PATCH", BANK, {"password": "p"})
     await w.rule(PUSH)
     w.behave = refuses_logins
     w.arrive(1)

@@ -8,10 +8,9 @@ from dataclasses import replace
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6
+from raftmft.core.levels import AUTOMATION, CURRENT, RELEASE_0_5
 from raftmft.features.rules.batches import BatchScheduler
 from raftmft.features.rules.model import KINDS
-from tests.support.node.api_world import MEMBERS
 from tests.support.rules.action_node import PUSH, RULES, Node, PushingNode
 from tests.support.rules.archives import Item, archive
 
@@ -23,7 +22,7 @@ RESULT = "in.converted.csv"
 
 @pytest.fixture
 def node(tmp_path, monkeypatch, request):
-    made = PushingNode(tmp_path, getattr(request, "param", RELEASE_0_6))
+    made = PushingNode(tmp_path, getattr(request, "param", CURRENT.newest))
     monkeypatch.setitem(KINDS, "push", replace(KINDS["push"], perform=made.push))
     return made
 
@@ -45,21 +44,18 @@ def forget_history(node):
 
 
 @pytest.mark.parametrize(
-    ("level", "fields", "order"),
+    ("fields", "order"),
     [
-        (RELEASE_0_6, {}, "sender"),
-        (RELEASE_0_5, {"on": ["download", "member-down"]}, "sender"),
-        (RELEASE_0_6, {"order": "session"}, "session"),
-        (RELEASE_0_6, {"on": ["inspect"]}, "session"),
-        (RELEASE_0_6, {"on": ["action-failed"]}, "session"),
-        (RELEASE_0_6, {"on": [], "schedule": "0 3 * * *"}, "session"),
-        (RELEASE_0_4, {}, "session"),
+        ({}, "sender"),
+        ({"on": ["download", "member-down"]}, "sender"),
+        ({"order": "session"}, "session"),
+        ({"on": ["inspect"]}, "session"),
+        ({"on": ["action-failed"]}, "session"),
+        ({"on": [], "schedule": "0 3 * * *"}, "session"),
     ],
 )
-async def test_a_new_rule_is_ordered_by_sender_if_it_has_one_and_a_change_keeps_the_order(
-    tmp_path, level, fields, order
-):
-    node = Node(tmp_path, level)
+async def test_a_new_rule_is_ordered_by_sender_if_it_has_one_and_a_change_keeps_the_order(tmp_path, fields, order):
+    node = Node(tmp_path)
     await node.rule("command run=/bin/true", **fields)
     await node.api.do("PATCH", f"{RULES}/r", {"note": "changed"})
     assert (await node.api.do("GET", f"{RULES}/r"))["order"] == order
@@ -190,15 +186,25 @@ async def test_a_replaced_result_frees_its_quota_and_its_row(node):
     assert len(node.machine.catalog.rows("SELECT * FROM intermediates")) == 1
 
 
+@pytest.mark.parametrize("node", [AUTOMATION], indirect=True)
+async def test_a_step_whose_result_an_old_level_did_not_record_runs_again_and_the_source_is_not_sent(node):
+    await node.rule(CONVERT, PUSH, order="session")
+    node.upload(b"in.csv", b"monday\n")
+    node.ok(c.EventStep(1, 0))
+    node.rise()
+    assert (await node.attempt()).state == "done"
+    assert [content for _, content in node.sent] == [b"monday\r\n"]
+
+
 @pytest.mark.parametrize("node", [RELEASE_0_5], indirect=True)
-async def test_an_event_that_is_stuck_at_level_14_continues_after_the_upgrade(node):
+async def test_an_event_that_is_stuck_at_level_14_continues_after_the_upgrade(node, monkeypatch):
     await node.rule(CONVERT, PUSH, "delete", names="in.csv")
-    await send(node, b"monday\n")
-    stuck = await send(node, b"tuesday\n")
+    with monkeypatch.context() as old_release:
+        old_release.setattr("raftmft.features.rules.specs.is_intermediate", lambda spec, step: False)
+        await send(node, b"monday\n")
+        stuck = await send(node, b"tuesday\n")
     assert "exists; remove it" in stuck.error
-    for member in MEMBERS:
-        node.ok(c.MemberBoot(member.id, b"upgraded", "2", RELEASE_0_6))
-    node.ok(c.FeatureRaise(RELEASE_0_6))
+    node.rise()
     assert (await node.attempt(stuck.id)).state == "done" and node.files() == {RESULT: b"tuesday\r\n"}
 
 

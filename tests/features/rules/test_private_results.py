@@ -10,7 +10,6 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents, ordered_contents
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.outcome import Code
 from raftmft.core.rules.file_lists import CLEANED_WITH_EVENT
 from raftmft.errors import OutcomeUnknown
@@ -270,13 +269,10 @@ def test_a_rule_that_would_lose_both_source_and_result_is_refused():
         specs.inputs_of({"results": "private", "actions": [{"line": "unzip"}, {"line": "delete"}]})
 
 
-@pytest.mark.parametrize(
-    ("line", "cause"), [("zip name=a/b", "slash"), ("zip name=a to=b", "combined"), ("zip name=a", "feature level 14")]
-)
+@pytest.mark.parametrize(("line", "cause"), [("zip name=a/b", "slash"), ("zip name=a to=b", "combined")])
 def test_an_unusable_name_is_refused(line, cause):
     with pytest.raises(ValueError, match=cause):
         Action.parse(line).check()
-        specs.check_level(Action.parse(line), RELEASE_0_4)
 
 
 @pytest.mark.parametrize("packs", [False, True])

@@ -125,8 +125,7 @@ async def test_a_correction_from_before_the_upgrade_is_replaced_only_by_force(w)
     for number in (1, 2):
         w.send("/f/a", number)
         w.attempt(number)
-    assert "feature level 14" in await w.refusal()
-    World.rise(w, 14)
+    World.rise(w)
     assert "add --force" in await w.refusal()
     assert (await w.resend(force=True)).facts["arrival"] == w.index
 

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
+from raftmft.core.levels import CURRENT, RELEASE_0_5
 from raftmft.core.rules.batches.store import IN_LINE
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.features.rules.batches import BatchScheduler
@@ -17,7 +17,7 @@ from raftmft.features.rules.model import KINDS
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.egress.errors import Failed
 from raftmft.outbound.push_link import UNKNOWN_OUTCOME, PushProgress, PushStage
-from tests.support.node.api_world import MEMBERS, Client
+from tests.support.node.api_world import Client
 from tests.support.rules.action_node import PUSH, RULES, Node
 from tests.support.rules.archives import archive
 
@@ -32,7 +32,7 @@ CLOSING = json.dumps(["scope", asdict(PushProgress(PushStage.CLOSING))])
 class RetryingNode(Node):
     """The receiver refuses the paths in `refused`. It stores those in `unconfirmed`, but its answer is lost."""
 
-    def __init__(self, folder, level=RELEASE_0_6):
+    def __init__(self, folder, level=CURRENT.newest):
         super().__init__(folder, level)
         self.sent = []
         self.jobs = []
@@ -70,10 +70,8 @@ class RetryingNode(Node):
         assert (await self.attempt()).error
 
     def upgrade(self):
-        if self.machine.settings.level < RELEASE_0_6:
-            for member in MEMBERS:
-                self.ok(c.MemberBoot(member.id, b"upgraded", "1", RELEASE_0_6))
-            self.ok(c.FeatureRaise(RELEASE_0_6))
+        if self.machine.settings.level < CURRENT.newest:
+            self.rise()
 
     async def change(self, *actions):
         await self.api.do("PATCH", f"{RULES}/r", {"actions": actions})
@@ -94,7 +92,7 @@ class RetryingNode(Node):
 
 @pytest.fixture
 def node(tmp_path, monkeypatch, request):
-    made = RetryingNode(tmp_path, getattr(request, "param", RELEASE_0_6))
+    made = RetryingNode(tmp_path, getattr(request, "param", CURRENT.newest))
     monkeypatch.setitem(KINDS, "push", replace(KINDS["push"], perform=made.push))
     return made
 
@@ -166,7 +164,7 @@ async def test_a_finished_push_does_not_wait_for_its_destination(node):
 
 
 @pytest.mark.parametrize("inserted", [COPY, "convert charset=ascii"])
-@pytest.mark.parametrize("node", [RELEASE_0_5, RELEASE_0_6], indirect=True)
+@pytest.mark.parametrize("node", [RELEASE_0_5, CURRENT.newest], indirect=True)
 async def test_a_batch_continues_after_its_last_delivered_file(node, inserted):
     await node.fail_batch(PUSH, results="private")
     node.upgrade()

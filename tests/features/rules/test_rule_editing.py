@@ -5,8 +5,6 @@ import shlex
 import pytest
 
 from raftmft.cli.rules.rule import rule as rule_commands
-from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.rules.triggers import TRIGGERS
 from raftmft.features.rules import schema, specs
 from raftmft.features.rules.actions import forms
@@ -15,7 +13,7 @@ from raftmft.features.rules.actions.push import NO_PIN
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.model import KINDS, Action
 from raftmft.node.keys.vault import Vault
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.api_world import Client, World
 from tests.support.rules.action_samples import LINES
 
 pytestmark = pytest.mark.slow
@@ -28,9 +26,7 @@ HOOK = "webhook url=https://example.com/in"
 @pytest.fixture
 def w(tmp_path):
     world = World(tmp_path)
-    for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", RELEASE_0_5))
-    world.ok(c.FeatureRaise(RELEASE_0_5))
+    world.rise()
     world.vault = Vault(world.state, world, lambda: bytes(32))
     world.api = Client(RulesApi(world.state, world, world.vault, None).operations())
     return world

@@ -11,7 +11,6 @@ from blake3 import blake3
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
@@ -112,7 +111,7 @@ async def test_only_the_rule_and_not_the_sender_can_choose_a_directory_that_is_c
     ("entry", "cause"), [(b"closed/a", "may not write"), (b"x.exe", "the removed user ann"), (b"a.csv", "")]
 )
 async def test_a_removed_senders_rights_and_names_still_apply_to_an_archive(tmp_path, entry, cause):
-    node = Node(tmp_path, RELEASE_0_5)
+    node = Node(tmp_path)
     grant = {"folder": "f", "at": "/shared"}
     node.ok(
         c.Arrange(
@@ -254,7 +253,7 @@ async def test_conversions_pass_their_results_on_and_do_not_trigger_their_own_ru
     [("cat; exit 3", "waiting", "status 3: no error message"), ("yes", "failed", "raise limit=")],
 )
 async def test_the_output_of_a_program_that_fails_is_not_published(node, script, state, cause):
-    await node.rule(f"command run=\"/bin/sh -c '{script}'\" to=out limit=1KiB")
+    await node.rule(f"command run=\"/bin/sh -c '{script}'\" to=out limit=1KiB", order="session")
     node.upload(b"a", b"confidential")
     with trio.fail_after(60):
         event = await node.attempt()
@@ -285,31 +284,8 @@ async def test_a_step_that_would_send_the_archive_instead_of_its_files_gets_a_wa
     assert warning.startswith("step 2 (command) does not get the unpacked files")
 
 
-async def test_transforming_actions_need_feature_level_13(tmp_path):
-    node = Node(tmp_path, RELEASE_0_4 - 1)
-    for action in ("zip", "unzip", "command run=/bin/true to=a", "command run=/bin/true limit=1GiB"):
-        assert (
-            "level 13"
-            in (await node.api.refused("POST", RULES, {"name": "r", "on": ["upload"], "actions": [action]}))[1]
-        )
-
-
-@pytest.mark.parametrize(
-    "action",
-    [
-        "convert newline=lf",
-        "unzip password=",
-        "move to={{ext}}/",
-        "webhook url=https://example.com/ headers='A: {{date@UTC}}'",
-    ],
-)
-async def test_new_formats_need_their_feature_level(node, action):
-    with pytest.raises(AssertionError, match="feature level 14"):
-        await node.rule(action)
-
-
 async def test_converted_text_is_a_result_and_a_fault_publishes_nothing(tmp_path):
-    node = Node(tmp_path, RELEASE_0_5)
+    node = Node(tmp_path)
     await node.rule("convert charset=ibm273 newline=nl", "zip to=out.zip")
     node.upload(b"bad.txt", b"a\n" * 50_000 + "€".encode())
     event = await node.attempt()
@@ -321,7 +297,7 @@ async def test_converted_text_is_a_result_and_a_fault_publishes_nothing(tmp_path
 
 
 async def test_nothing_is_published_unless_the_last_encrypted_file_is_authentic(tmp_path):
-    node = Node(tmp_path, RELEASE_0_5)
+    node = Node(tmp_path)
     data = bytearray(seven_zip({"a": b"1", "b": b"2"}, "-mem=AES256 -psesame"))
     data[data.index(b"PK\1\2") - 1] ^= 1
     event = await node.unzip(bytes(data), "password=sesame")

@@ -4,7 +4,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.identity.managers import Managers
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6
+from raftmft.core.levels import CURRENT, RELEASE_0_4
 from raftmft.features.transfers import blocks, search
 from raftmft.node.api.operations import V1
 from tests.support.core.machine_world import key_line
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def w(tmp_path, monkeypatch, request):
     monkeypatch.setattr(blocks, "BLOCK_RECORDS", 16)
-    return ManagedPartners(tmp_path, getattr(request, "param", RELEASE_0_5))
+    return ManagedPartners(tmp_path, getattr(request, "param", CURRENT.newest))
 
 
 async def test_history_follows_two_users_who_swap_their_names(w):
@@ -59,7 +59,7 @@ async def test_the_access_report_counts_reads_under_former_names(w):
     assert {one["user"]: one["opens"] for one in users} == {"apex": 1, "bolt": 0}
 
 
-@pytest.mark.parametrize("w", [RELEASE_0_4, RELEASE_0_5], indirect=True)
+@pytest.mark.parametrize("w", [RELEASE_0_4, CURRENT.newest], indirect=True)
 async def test_a_manager_gains_no_history_by_taking_the_name_of_a_removed_user(w):
     old = w.put("bolt", "x")
     w.ok(c.UserRemove("bolt"))
@@ -67,23 +67,22 @@ async def test_a_manager_gains_no_history_by_taking_the_name_of_a_removed_user(w
     assert await w.files(user="bolt") == "xrefused"
     w.change(("add", "user", "bolt", {"groups": ["ours"]}))
     w.put("bolt", "a")
-    if w.level < RELEASE_0_5:
-        assert await w.files(user="bolt") == "xrefuseda"
-        w.rise(RELEASE_0_5)
+    if w.level < CURRENT.newest:
+        w.rise()
     w.caller = MANAGER
     assert await w.files() == await w.files(user="bolt", any_holder="true") == "a"
     assert not (await w.get("/transfers", user="bolt"))["other_holders"] and await w.uploads() == {"bolt": 1}
     assert (await w.api.refused("GET", f"{V1}/transfers/{old}"))[0] == 404
 
 
-@pytest.mark.parametrize("w", [RELEASE_0_4, RELEASE_0_5], indirect=True)
+@pytest.mark.parametrize("w", [RELEASE_0_4, CURRENT.newest], indirect=True)
 async def test_history_follows_a_renamed_user_but_stays_with_the_name_of_a_removed_one(w):
     w.put("bolt", "x")
     w.ok(c.UserRemove("bolt"))
     w.ok(c.UserAdd("bolt"))
     w.put("bolt", "a")
-    if w.level < RELEASE_0_5:
-        w.rise(RELEASE_0_5)
+    if w.level < CURRENT.newest:
+        w.rise()
     assert await w.files(user="bolt") == "xa" and await w.uploads() == await w.uploads(user="bolt") == {"bolt": 2}
     for route in ("/audit", "/audit/search", "/audit/chain"):
         answer = await w.get(route, kind="publish", user="bolt")
@@ -145,7 +144,7 @@ async def test_a_search_checks_only_those_members_of_a_large_group_that_it_meets
 
 
 async def test_an_audit_query_reads_only_the_packs_of_the_account(tmp_path):
-    node = Node(tmp_path, RELEASE_0_5)
+    node = Node(tmp_path)
     node.ok(c.UserAdd("ann"))
     node.upload("/a")
     node.ok(renaming(node.machine, "ann", "apex"))
@@ -156,7 +155,6 @@ async def test_an_audit_query_reads_only_the_packs_of_the_account(tmp_path):
     assert [one["path"] for one in records] == ["/a", "/b"] and 0 < node.fetched <= 2
 
 
-@pytest.mark.parametrize("w", [RELEASE_0_6], indirect=True)
 async def test_a_temporary_user_is_listed_and_reported_only_on_request_even_if_indexed_after_its_removal(w):
     name = w.ok(c.TemporaryUserAdd("bench-1", key_line()))["name"]
     w.put("acme", "a")

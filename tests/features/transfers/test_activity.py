@@ -11,7 +11,6 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.audit.query import END
 from raftmft.core.fs.block_rollback import ROLLED_BACK
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.names import TEMPORARY_PREFIX
 from raftmft.features.transfers import database, sums
 from raftmft.features.transfers.reports import activity
@@ -31,7 +30,7 @@ def short_spans(monkeypatch):
 
 @pytest.fixture
 def w(tmp_path, monkeypatch):
-    w = ManagedPartners(tmp_path, RELEASE_0_5)
+    w = ManagedPartners(tmp_path)
     monkeypatch.setattr(activity, "now_ms", lambda: w.now_ms)
     return w
 

@@ -23,6 +23,7 @@ from raftmft.core.audit.log import stored_kind
 from raftmft.errors import RaftmftError
 from raftmft.features.transfers import blocks, database, service, terms
 from raftmft.features.transfers.globs import Glob
+from raftmft.features.transfers.indexing.writer import IndexerState
 from raftmft.features.transfers.service import Indexing
 from raftmft.store.reserve import INDEX_FLOORS
 from tests.support.node.api_world import NOW_MS, Client, bearer
@@ -367,3 +368,9 @@ async def test_searches_of_the_audit_log_skip_packs_and_find_the_same_records(no
     assert len((await node.api.get("/api/v1/audit/search", contains="report"))["records"]) == node.fetched == 1
     sql("UPDATE terms SET text = x'00'")(node.path)
     assert len((await node.api.get("/api/v1/audit/search", contains="report"))["records"]) == 1
+
+
+def test_the_stored_state_has_the_keys_that_the_previous_release_reads_and_writes():
+    of_coverage = {"level", "level_14_idx"}
+    own = {"temporary_names", "last_directory", "idx", "ordinal", "noted_idx", "notes"}
+    assert vars(IndexerState()).keys() == of_coverage | own

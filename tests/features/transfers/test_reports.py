@@ -11,13 +11,11 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.expectations.records import Terms
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import FULL_BACKUPS, RELEASE_0_5, RELEASE_0_6
-from raftmft.features.rules import delivery, specs
+from raftmft.features.rules import delivery
 from raftmft.features.rules.actions import mail
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.events_api import EventsApi
-from raftmft.features.rules.model import Action
 from raftmft.features.rules.scheduler import due_run
 from raftmft.features.transfers import service
 from raftmft.features.transfers.reports.periods import period_of
@@ -177,13 +175,7 @@ async def test_a_mailed_report_waits_for_the_index_and_keeps_its_period(w, nurse
     assert last["action"] == "report on acme to edi@acme.example via mx"
 
 
-async def test_a_report_is_mailed_only_on_a_schedule_and_at_its_level(w):
+async def test_a_report_is_mailed_only_on_a_schedule(w):
     api = Client(RulesApi(w.state, w, w.vault, w.reader).operations())
     _, line = await api.refused("POST", "/api/v1/rules", {"name": "r", "on": ["upload"], "actions": [MAIL]})
     assert "only with the trigger schedule" in line
-    with pytest.raises(ValueError, match="needs feature level 10"):
-        specs.check_level(Action.parse(MAIL), FULL_BACKUPS)
-    monthly = Action.parse(f"{MAIL} period=month")
-    specs.check_level(monthly, RELEASE_0_6)
-    with pytest.raises(ValueError, match=r"period=month.*needs feature level 15"):
-        specs.check_level(monthly, RELEASE_0_5)

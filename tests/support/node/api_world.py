@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from raftmft.core import commands as c
+from raftmft.core.levels import CURRENT
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.node.api.guard import App, Authenticate, Guard
@@ -67,6 +68,12 @@ class World:
     def ok(self, command: c.Command) -> dict[str, Any]:
         """The value of a command that must succeed."""
         return value_of(self.apply(command))
+
+    def rise(self, level: int = CURRENT.newest) -> None:
+        """Restarts all members with support for a feature level, and raises it."""
+        for member in MEMBERS:
+            self.ok(c.MemberBoot(member.id, b"rising to %d" % level, "1", level))
+        self.ok(c.FeatureRaise(level))
 
     def login(self, user: str, member: str = "id-n1", address: str = "192.0.2.1:5000") -> int:
         """A session of an existing user."""

@@ -5,18 +5,17 @@ from blake3 import blake3
 
 from raftmft.cli.common import client
 from raftmft.coordination.swim import DiskStatus
-from raftmft.core import commands as c
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.audit.proofs import draft
-from raftmft.core.command import EXPECTED_FILES
+from raftmft.core.levels import CURRENT
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.api import AuditApi
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.transfers.api import TransfersApi
 from raftmft.features.transfers.service import Transfers
-from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
+from tests.support.node.api_world import NOW_MS, Client, World
 
 LIST = "/api/v1/transfers"
 PACK_RECORDS = 16
@@ -25,12 +24,10 @@ PACK_RECORDS = 16
 class Node(World):
     """A node whose audit records are written directly. `lost` has the packs that no member returns."""
 
-    def __init__(self, folder, level=EXPECTED_FILES):
+    def __init__(self, folder, level=CURRENT.newest):
         folder.mkdir(exist_ok=True)
         super().__init__(folder)
-        for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-        self.ok(c.FeatureRaise(level))
+        self.rise(level)
         self.path = folder / "transfers.db"
         self.chunks = {}
         self.lost = set()

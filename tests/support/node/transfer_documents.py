@@ -7,7 +7,7 @@ from blake3 import blake3
 from raftmft.core import commands as c
 from raftmft.core.fs.downloads import CLOSED
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import EXPECTED_FILES
+from raftmft.core.levels import CURRENT
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import Manifest
 from raftmft.features.audit.api import AuditApi
@@ -20,7 +20,7 @@ from raftmft.features.transfers.reports.api import ReportsApi
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.keys.vault import Vault
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.api_world import Client, World
 
 ADMIN = Caller("root", "admin")
 MANAGER = Caller("admin token desk", "manager")
@@ -33,12 +33,10 @@ def ms(time):
 class Partners(World):
     """The users acme and bolt, each with a session. Entries get the time `now_ms`."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, level=CURRENT.newest):
         self.now_ms = ms("2023-10-01T00:00:00Z")
         super().__init__(folder)
-        for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", EXPECTED_FILES))
-        self.ok(c.FeatureRaise(EXPECTED_FILES))
+        self.rise(level)
         for name in ("acme", "bolt"):
             self.ok(c.UserAdd(name))
         self.acme, self.bolt = self.login("acme"), self.login("bolt")
@@ -103,9 +101,8 @@ class ManagedPartners(Partners):
 
     caller = ADMIN
 
-    def __init__(self, folder, level):
-        super().__init__(folder)
-        self.rise(level)
+    def __init__(self, folder, level=CURRENT.newest):
+        super().__init__(folder, level)
         self.ok(c.AdminTokenAdd("desk", "manager", "0" * 64))
         self.change(("add", "group", "ours", {"managers": ["token:desk"]}), ("join", "user", "acme", {"group": "ours"}))
         apis = (
@@ -120,11 +117,6 @@ class ManagedPartners(Partners):
 
     async def authenticate(self, _):
         return self.caller
-
-    def rise(self, level):
-        for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, bytes([level]), "1", level))
-        self.ok(c.FeatureRaise(level))
 
     def change(self, *changes):
         self.ok(c.Arrange(encode([Change(*one) for one in changes])))

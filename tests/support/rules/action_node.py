@@ -10,7 +10,7 @@ from blake3 import blake3
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import CURRENT
 from raftmft.core.manifest import Manifest
 from raftmft.features.rules.actions.push import NO_PIN, remote_path
 from raftmft.features.rules.api import RulesApi
@@ -21,7 +21,7 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.outbound.push_link import PushProgress
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.api_world import Client, World
 
 RULES = "/api/v1/rules"
 PUSH = f"push server=bank.invalid user=us password=secret host_key={NO_PIN}"
@@ -30,11 +30,9 @@ PUSH = f"push server=bank.invalid user=us password=secret host_key={NO_PIN}"
 class Node(World):
     """`before_entry` is called before each file of an archive is committed."""
 
-    def __init__(self, folder, level=RELEASE_0_4):
+    def __init__(self, folder, level=CURRENT.newest):
         super().__init__(folder)
-        for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-        self.ok(c.FeatureRaise(level))
+        self.rise(level)
         self.ok(c.UserAdd("ann"))
         self.session = self.login("ann")
         self.stored = {b"": b""}
@@ -101,7 +99,7 @@ class Node(World):
 class PushingNode(Node):
     """The receiver refuses each path in `refused` once."""
 
-    def __init__(self, folder, level=RELEASE_0_5):
+    def __init__(self, folder, level=CURRENT.newest):
         super().__init__(folder, level)
         self.sent = []
         self.keys = []

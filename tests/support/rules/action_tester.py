@@ -6,12 +6,11 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.options import HOSTS_KEY
 from raftmft.features.rules.api import RulesApi
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.api_world import Client, World
 
 ROUTE = "/api/v1/action-test"
 
@@ -21,9 +20,7 @@ class ActionTestWorld(World):
 
     def __init__(self, folder: Path, **settings: Any) -> None:
         super().__init__(folder)
-        for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", EXPECTED_FILES))
-        self.ok(c.FeatureRaise(EXPECTED_FILES))
+        self.rise()
         self.allow("127.0.0.1")
         vault = Vault(self.state, self, lambda: bytes(32))
         rules = RulesApi(self.state, self, vault, None, Settings("n1", "n1", **settings))

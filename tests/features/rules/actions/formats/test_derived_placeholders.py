@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.features.rules import specs
 from raftmft.features.rules.actions import bodies
 from raftmft.features.rules.actions.base import before_placeholders, fill
@@ -59,10 +58,10 @@ def test_a_date_works_in_every_kind_of_template():
 
 
 @pytest.mark.parametrize("text", ["{{date:%Y}}", "{{date:yyyyMMdd@UTC}}", "{{date:%c@UTC}}", "{{DATE:%Y@UTC}}"])
-async def test_an_invalid_date_is_literal_as_in_0_4_0_and_causes_a_warning(text):
+async def test_an_invalid_date_is_literal_and_causes_a_warning(text):
     vault = DryRunSealer(None)
     for action in (Action("move", {"to": text}), Action("webhook", {"url": "https://a.test", "headers": f"A: {text}"})):
-        spec = await specs.changed({}, {"on": ["upload"], "actions": [action.line]}, vault, RELEASE_0_4)
+        spec = await specs.changed({}, {"on": ["upload"], "actions": [action.line]}, vault)
         assert sum("needs a valid format and a time zone" in line for line in specs.warnings_of(spec, vault)) == 1
     assert arguments(f"/bin/x {text}", FACTS) == ["/bin/x", text]
 
@@ -77,10 +76,3 @@ def test_the_default_body_keeps_its_keys():
         "event key rule time date index user address member folder path file name stem before size digest detail "
         "protocol sent_name"
     )
-
-
-@pytest.mark.parametrize("name", ["ext", "date@UTC", "error", "count"])
-async def test_a_new_placeholder_in_a_secret_header_needs_the_feature_level(name):
-    rule = {"on": ["upload"], "actions": ["webhook url=https://a.test headers=A:{{" + name + "}}"]}
-    with pytest.raises(ValueError, match="feature level 14"):
-        await specs.changed({}, rule, DryRunSealer(None), RELEASE_0_4)
