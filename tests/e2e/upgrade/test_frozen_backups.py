@@ -1,13 +1,13 @@
 """The commands that need no cluster read the frozen backups and data directory of each release."""
 
 import json
-import tarfile
 
 import pytest
 
-from tests.support.frozen.reading import FROZEN, digest
+from tests.support.frozen import FROZEN, RELEASES
+from tests.support.frozen.reading import digest, unpack
 
-CONTENTS = {path.stem: json.loads(path.read_text()) for path in sorted(FROZEN.glob("?.?.?.json"))}
+CONTENTS = {version: json.loads((FROZEN / f"{version}.json").read_text()) for version in RELEASES}
 WITH_REPOSITORY = [version for version, contents in CONTENTS.items() if "repository" in contents["backups"]]
 
 
@@ -19,9 +19,7 @@ def contents(hosts, version):
         paths = [hosts.folder / "state.backup", *hosts.folder.glob("repository/**/*")]
         return {path: digest(path.read_bytes()) for path in paths if path.is_file()}
 
-    with tarfile.open(FROZEN / f"{version}.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python 3.11.2 has no filters
-        archive.extractall(hosts.folder)
+    unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
     (hosts.folder / "tmp").mkdir()
     before = backups()
     yield CONTENTS[version]
