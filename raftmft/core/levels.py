@@ -181,6 +181,14 @@ PREVIOUS_RELEASE = RELEASE_0_6
 PREVIOUS_VERSION = "0.6.0"
 
 
+def compared_columns(table: str, level: int) -> str:
+    """Returns the columns of a table that enter the digests of rows.
+
+    From level 16, a stored outcome does not, because it may have the text of a rejection. The chain covers the rest.
+    """
+    return "member, seq" if table == "outcomes" and level >= RELEASE_0_7 else "*"
+
+
 def not_yet(level: int, present: int) -> str:
     """Returns the error message for a request that needs a higher level than the cluster's."""
     return (

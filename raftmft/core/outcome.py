@@ -45,7 +45,7 @@ class Code(StrEnum):
 class Rejection:
     """A refused command, whose own changes were rolled back.
 
-    `text` is a one-line message. It is part of the replicated format, and text/wording.py rewords it for display.
+    `text` is a one-line message. Only `code` enters the digests that members compare (DESIGN.md, "Message texts").
     """
 
     code: Code

@@ -134,6 +134,10 @@ class State:
         counts = _COUNTS.pack(self.index, self.now_ms, self.next_uid, self.audit_count)
         self.chain = hashlib.sha256(b"".join((self.chain, counts, self.audit_head, encoded))).digest()
 
+    def restart_chain(self) -> None:
+        """Makes the rolling digest independent of all earlier outcomes."""
+        self.chain = bytes(len(self.chain))
+
     def save_audit(self) -> None:
         """Writes the batch's audit records so far. Call it only between entries, or a rollback would lose them."""
         if self.audit_rows:

@@ -1,9 +1,8 @@
 """Rewords the state machine's error messages for display.
 
-The text of a rejection is part of its outcome, and members compare a hash of all outcomes to detect divergence. A
-message in core/, or in a parser that it calls, therefore cannot be edited once it is released: members of two versions
-would appear to differ. To improve such a message, add an entry here. `reworded` is applied only where an error leaves
-the program: in the admin API, in the CLI, and in replies to file transfer clients.
+Add nothing here. Edit the text of a rejection where it is raised (core/DESIGN.md, "Message texts"), and delete its
+entry if it has one. `reworded` is applied only where an error leaves the program: in the admin API, in the CLI, and in
+replies to file transfer clients.
 """
 
 from __future__ import annotations

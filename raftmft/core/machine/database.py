@@ -172,10 +172,11 @@ def digest(db: sqlite3.Connection, known: Features | None = None) -> str:
     node should compute it in a thread, inside a read transaction on a connection from `open_reader`.
     """
     sha = hashlib.sha256()
-    tables = (known or levels.CURRENT).tables(level_of(db))
+    level = level_of(db)
+    tables = (known or levels.CURRENT).tables(level)
     for table, order in tables.items():
         sha.update(b"%s\n" % table.encode())
-        for row in db.execute(f"SELECT * FROM {table} ORDER BY {order}"):
+        for row in db.execute(f"SELECT {levels.compared_columns(table, level)} FROM {table} ORDER BY {order}"):
             # Uses ascii() because repr() depends on the Unicode tables of the Python version.
             sha.update(ascii(row).encode())
     return sha.hexdigest()

@@ -5,8 +5,8 @@ first command at or beyond that index is applied. At each point, all members mus
 digest of each command's encoded outcome, the time, the counters and the head of the audit log, which is stored with the
 clock. It costs about a microsecond per command regardless of the state's size, but reveals a difference only once that
 difference affects an outcome or an audit record. Other differences are found by a digest of rows, which is computed in
-a thread, on a reader that is pinned at the point. It covers a slice of each table (row_slices.py). Below feature level
-13, there are no slices, and only the chain is compared.
+a thread, on a reader that is pinned at the point. It covers a slice of each table (row_slices.py). Of a rejection, both
+cover only the code. Below feature level 16 they also cover its text, so states are not compared there.
 
 Members send each other their digests as *claims*. A member stops if its digest differs from the one that more than half
 of the voters share. If no digest has a majority (two against two, or one against one while the third member is down),

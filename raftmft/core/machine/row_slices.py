@@ -15,6 +15,9 @@ import hashlib
 import sqlite3
 from collections.abc import Mapping, Sequence
 
+from raftmft.core.levels import compared_columns
+from raftmft.core.machine.database import level_of
+
 HEAD_ROWS = 1000
 MAX_SLICE_ROWS = 16_000
 MAX_KEY_COLUMNS = 4
@@ -32,13 +35,14 @@ _Range = tuple[int, Sequence[object]]
 def digest_slices(db: sqlite3.Connection, tables: Tables) -> bytes:
     """Returns the SHA-256 of the head and the current slice of each table. Call it in a read transaction."""
     sha = hashlib.sha256()
+    level = level_of(db)
     head: _Range = (HEAD_ROWS, ())
     cursors = _cursors(db)
     for table, key in tables.items():
         sha.update(b"%s\n" % table.encode())
         ranges = [head, cursors[table]] if table in cursors else [head]
         for count, start in ranges:
-            rows = _descend(db, table, key, start, "*", _rows(table, count))
+            rows = _descend(db, table, key, start, compared_columns(table, level), _rows(table, count))
             while page := rows.fetchmany(_rows(table, _ROWS_PER_UPDATE)):
                 sha.update(ascii(page).encode())  # repr() depends on the Unicode tables of the Python version
     return sha.digest()

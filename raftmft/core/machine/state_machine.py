@@ -138,9 +138,9 @@ class Machine(Domains):
         return self._known.tables(self.settings.level)
 
     @property
-    def has_row_slices(self) -> bool:
-        """Whether the state has the cursors that a digest of rows needs (row_slices.py)."""
-        return self.settings.level >= levels.RELEASE_0_4
+    def is_comparable(self) -> bool:
+        """Whether the digests are equal in all versions. Below level 16, they depend on the texts of rejections."""
+        return self.settings.level >= levels.RELEASE_0_7
 
     def digest(self) -> str:
         """Returns the hex SHA-256 of the whole state. See `database.digest` for its properties and cost."""
@@ -229,7 +229,7 @@ class Machine(Domains):
                 outcomes += self._transact(entries[first:at])
                 points_passed = entry.index // POINT_EVERY
                 first = at
-                if self.on_point is not None:
+                if self.on_point is not None and self.is_comparable:
                     self.on_point(points_passed * POINT_EVERY, self._state.chain)
         return outcomes + self._transact(entries[first:])
 
@@ -321,6 +321,8 @@ class Machine(Domains):
         else:  # a retry gets the outcome of the first attempt
             outcome = self._decode(cached)
             encoded = cached
+        if outcome.rejection is not None and self.is_comparable:
+            encoded = self._encode(Outcome(outcome.index, {}, Rejection(outcome.rejection.code, text="")))
         state.extend_chain(encoded)
         return outcome
 

@@ -63,6 +63,8 @@ class FeatureUpgrade:
             raise ProgramTooOld(levels.too_old(wanted, self._known.newest))
         self.migrate(wanted)
         self._audit.admin(f"{FEATURE_LEVEL}{wanted}")
+        if present < levels.RELEASE_0_7 <= wanted:
+            self._state.restart_chain()  # It contains the texts of rejections, which each version may word differently.
         return {"level": wanted}
 
     def migrate(self, wanted: int) -> None:

@@ -128,18 +128,16 @@ class Divergence:
         claim = DigestClaim(point, chain)
         self._comparison.add(self._me, claim)
         self._news.set()
-        if self._can_pin() and not is_catching_up(point, self._raft.status().commit_index):
+        if self._pinned is None and not is_catching_up(point, self._raft.status().commit_index):
             self._pin(self._comparison, claim)
-
-    def _can_pin(self) -> bool:
-        return self._pinned is None and self._state.machine.has_row_slices
 
     def _compare_if_idle(self) -> None:
         machine = self._state.machine
         now = trio.current_time()
         is_due = machine.applied == self._seen_index and now - self._idle_digest_at >= IDLE_EVERY_S
         self._seen_index = machine.applied
-        if self._can_pin() and (is_due or self._idle.is_awaited(machine.applied)):
+        can_pin = self._pinned is None and machine.is_comparable
+        if can_pin and (is_due or self._idle.is_awaited(machine.applied)):
             self._idle_digest_at = now
             self._pin(self._idle, DigestClaim(machine.applied, machine.chain))
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
+from raftmft.core.levels import RELEASE_0_6, RELEASE_0_7
 from raftmft.core.machine import divergence, state_machine
 from raftmft.core.machine.database import digest
 from raftmft.core.machine.divergence import (
@@ -17,7 +18,10 @@ from raftmft.core.machine.divergence import (
     DigestComparison,
     DigestMismatch,
 )
+from raftmft.core.machine.row_slices import digest_slices
 from raftmft.core.machine.state_machine import CommittedEntry, Machine, open_reader
+from raftmft.core.outcome import Code, Outcome
+from raftmft.core.state import Refuse
 from tests.support.core.machine_world import World, open_machine
 
 A = b"a" * 32
@@ -130,9 +134,12 @@ def points(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def entries(count: int) -> list[CommittedEntry]:
-    return [
-        CommittedEntry(index, index * 7, c.Envelope(c.UserAdd(f"user{index % 17}"))) for index in range(2, count, 3)
+    world = World(":memory:")
+    world.rise()
+    users = [
+        CommittedEntry(index, index * 7, c.Envelope(c.UserAdd(f"user{index % 17}"))) for index in range(8, count, 3)
     ]
+    return [*world.entries, *users]
 
 
 def seen_by(made: Machine, batches: list[list[CommittedEntry]]) -> list[tuple[int, bytes, int, str]]:
@@ -173,18 +180,54 @@ def test_the_hash_chain_continues_across_a_restart(tmp_path: Path) -> None:
     assert seen + seen_by(open_machine(tmp_path / "cut"), [log[15:]]) == whole
 
 
-def test_the_hash_chain_depends_on_the_outcome_and_the_time() -> None:
-    def chain_after_rejection(user: str, time_ms: int) -> bytes:
-        """A rejection has no audit record, which would change the chain by itself."""
-        machine = open_machine(":memory:")
-        (outcome,) = machine.apply_batch([CommittedEntry(2, time_ms, c.Envelope(c.UserRemove(user)))])
-        assert outcome.rejection is not None
-        return machine.chain
+def reject(world: World, code: Code, text: str) -> Outcome:
+    """Applies a rejected command whose outcome is stored. It has no audit record, which would change the chain."""
 
-    chain = chain_after_rejection("ann", 1000)
-    assert chain_after_rejection("ann", 1000) == chain
-    assert chain_after_rejection("bob", 1000) != chain
-    assert chain_after_rejection("ann", 2000) != chain
+    def handler(_: c.Command) -> dict:
+        raise Refuse(code, text)
+
+    world.machine._handlers[c.BanRemove] = handler
+    return world.apply(
+        c.BanRemove("10.0.0.0/8"), identity=c.CommandId("id-n1", world.machine.members.epoch("id-n1"), 1)
+    )
+
+
+def digests(world: World) -> tuple[bytes, str, bytes]:
+    machine = world.machine
+    return machine.chain, machine.digest(), digest_slices(machine._db, machine.tables)
+
+
+def test_the_digests_depend_on_the_code_and_the_time_of_a_rejection_but_not_on_its_text() -> None:
+    def after_rejection(code: Code, text: str, delay_ms: int = 0) -> tuple[bytes, str, bytes]:
+        world = World(":memory:")
+        world.rise()
+        world.now_ms += delay_ms
+        assert reject(world, code, text).rejection.text == text
+        assert reject(world, code, "a retry").rejection.text == text
+        return digests(world)
+
+    first = after_rejection(Code.NOT_FOUND, "one wording")
+    assert after_rejection(Code.NOT_FOUND, "another wording") == first
+    assert set(after_rejection(Code.CONFLICT, "one wording")).isdisjoint(first)
+    assert set(after_rejection(Code.NOT_FOUND, "one wording", delay_ms=1)).isdisjoint(first)
+
+
+@pytest.mark.usefixtures("points")
+def test_members_that_worded_a_rejection_differently_at_level_15_are_compared_only_at_16_and_agree() -> None:
+    def after_upgrade(text: str) -> tuple[bytes, str, bytes]:
+        world = World(":memory:")
+        compared: list[int] = []
+        world.machine.on_point = lambda point, _: compared.append(point)
+        world.rise(RELEASE_0_6)
+        for _ in range(6):
+            reject(world, Code.NOT_FOUND, text)
+        world.rise(RELEASE_0_7)
+        for _ in range(6):
+            world.apply(c.NoOp())
+        assert compared == [20]
+        return digests(world)
+
+    assert after_upgrade("one wording") == after_upgrade("another wording")
 
 
 def test_the_hash_chain_advances_for_accepted_and_rejected_commands(world: World) -> None:
