@@ -187,12 +187,14 @@ class MemberComponents:
         self._identity = hello.LocalIdentity.load(
             self.me, self.seed.cluster_id, self.data_dir.certificates, self.roster.endorsed
         )
+        self.level_gate = LevelGate(self._identity, self.state, self.roster, lambda: self.links.connected())
+        self._identity.check_release = self.level_gate.check_release
         self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
         self.gossip = Gossip(
             self.me,
             (self.settings.listen, self.settings.gossip_port),
             placeholder_key,
-            self.roster.gossip_addresses,
+            self.level_gate.gossip_addresses,
             by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram),
         )
         self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
@@ -219,8 +221,6 @@ class MemberComponents:
             lambda: self.address.is_other_host(),
         )
         self._identity.check_history = self.history.begin_check
-        self.level_gate = LevelGate(self._identity, self.state, self.roster, self.links)
-        self._identity.check_release = self.level_gate.check_release
         self.driver.on_contradicted = self.history.contradicted
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
@@ -468,6 +468,7 @@ class MemberComponents:
         )
 
     def _link_up(self, member: str) -> None:
+        self.level_gate.link_up(member)
         self.driver.peer_connected(member)
         self.links.send(member, INTRODUCTION, self.roster.introduction())
         self.divergence.link_up(member)

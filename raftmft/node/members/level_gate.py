@@ -5,18 +5,19 @@ its beginning, after a restore, and when all hosts of an older cluster were upgr
 level rises only when every member has started again or has been removed. Until then, a node runs only Raft, membership,
 `status` and `member remove`.
 
-Such a state is also the only one that can list a member which still runs an older release. That member gets no link.
+Such a state is also the only one that can list a member which still runs an older release. That member gets neither
+a link nor gossip, so it counts this one as dead, and does not rely on it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 
 import trio
 
 from raftmft import __version__
 from raftmft.cluster.hello import LocalIdentity, PeerRefused, PeerUnreachable, inquire
-from raftmft.cluster.links import PeerLinks
 from raftmft.core.commands import FeatureRaise
 from raftmft.core.levels import PREVIOUS_RELEASE, PREVIOUS_VERSION
 from raftmft.errors import NotApplied
@@ -31,11 +32,13 @@ STARTING = "this node has not joined its cluster yet"
 class LevelGate:
     """`opened` is set once the state has the previous release's level. The level never falls, so it stays set."""
 
-    def __init__(self, me: LocalIdentity, state: ReplicatedState, roster: Roster, links: PeerLinks) -> None:
+    def __init__(
+        self, me: LocalIdentity, state: ReplicatedState, roster: Roster, linked: Callable[[], frozenset[str]]
+    ) -> None:
         self._me = me
         self._machine = state.machine
         self._roster = roster
-        self._links = links
+        self._linked = linked
         self._refused: set[str] = set()
         self.opened = trio.Event()
         self._check_level()
@@ -56,14 +59,17 @@ class LevelGate:
 
     def awaited(self) -> list[str]:
         """Returns the names of the members that hold the level back. A linked one is about to report its level."""
-        present = self._links.connected() | {self._me.member}
+        present = self._linked() | {self._me.member}
         rows = self._machine.members.list()
         return sorted(row.name for row in rows if row.supports < PREVIOUS_RELEASE and row.id not in present)
 
+    def refused(self) -> list[str]:
+        """Returns the names of the members that were refused for their release, and have had no link since."""
+        return [row.name for row in self._roster.rows() if row.id in self._refused]
+
     def reason(self) -> str:
         """Returns one line that says what this node waits for, and what to do about it."""
-        self._refused -= self._links.connected()
-        if refused := [row.name for row in self._roster.rows() if row.id in self._refused]:
+        if refused := self.refused():
             return _too_old(refused)
         if not (names := self.awaited()):
             return STARTING
@@ -83,6 +89,15 @@ class LevelGate:
             if welcome.recovery is None:
                 self._refused.add(member)
                 raise PeerRefused(_too_old([row.name for row in self._roster.rows() if row.id == member]))
+
+    def link_up(self, member: str) -> None:
+        """Notes that a member has been accepted, and so has been upgraded if it was refused before."""
+        self._refused.discard(member)
+
+    def gossip_addresses(self) -> dict[str, tuple[str, int]]:
+        """Returns those of the roster, without the refused members."""
+        addresses = self._roster.gossip_addresses()
+        return {member: address for member, address in addresses.items() if member not in self._refused}
 
     def _check_level(self, *_: object) -> None:
         if self._machine.settings.level >= PREVIOUS_RELEASE:

@@ -9,7 +9,7 @@ from raftmft.errors import NotApplied
 from raftmft.node.api.guard import App
 from raftmft.node.api.openapi import empty_value
 from raftmft.node.api.operations import V1, error
-from raftmft.node.members.level_gate import STARTING, LevelGate
+from raftmft.node.members.level_gate import LevelGate
 from raftmft.node.members.paused import describe_pause
 from raftmft.node.members.status import describe
 from raftmft.server.components import Components
@@ -38,14 +38,16 @@ def gated(app: App, gate: LevelGate) -> App:
 def waiting_status(node: Components, shape: dict[str, Any]) -> dict[str, Any]:
     """Returns the status of the members. No feature runs yet, so the other keys of the `shape` are empty."""
     status: dict[str, Any] = empty_value(shape) | describe(node.view.facts())
-    reason = node.level_gate.reason()
-    if reason != STARTING or not status["reasons"]:
-        status["reasons"].insert(0, reason)
-        status["member_problems"].insert(0, reason)
+    gate = node.level_gate
+    if gate.refused():  # The other reasons would blame the network for the missing links.
+        status.update(reasons=[], member_problems=[], under_replicated_note="")
+    if gate.awaited() or not status["reasons"]:
+        status["reasons"].insert(0, gate.reason())
+        status["member_problems"].insert(0, gate.reason())
     return status | {
         "verdict": "no-quorum",  # to scripts and monitors, this means that nothing is served
         "availability": "no-quorum",
         "can_lose": {**status["can_lose"], "members": 0},
         "paused": describe_pause(node.state.machine),
-        "upgrade": {"waiting_for": node.level_gate.awaited()},
+        "upgrade": {"waiting_for": gate.awaited()},
     }

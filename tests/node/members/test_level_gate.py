@@ -26,8 +26,8 @@ WAYS_FORWARD = "found on n2. Either upgrade every host to 0.6.0 first.* or stop 
 
 
 def gate_of(state, me, addresses=dict, linked=()):
-    roster = SimpleNamespace(rows=state.machine.members.list, peer_addresses=addresses)
-    return LevelGate(me, state, roster, SimpleNamespace(connected=lambda: frozenset(linked)))
+    roster = SimpleNamespace(rows=state.machine.members.list, peer_addresses=addresses, gossip_addresses=addresses)
+    return LevelGate(me, state, roster, lambda: frozenset(linked))
 
 
 @pytest.fixture
@@ -84,9 +84,12 @@ async def test_a_release_that_does_not_answer_an_inquiry_is_refused_when_it_is_d
         with pytest.raises(PeerRefused, match=WAYS_FORWARD) as refusal:
             await hello.dial(me, "id-n2", old.address, peer.BULK, lambda: cluster.directory)
         assert gate.reason() == str(refusal.value)
+        assert gate.gossip_addresses() == {}, "otherwise, its status would count on this member"
 
         old.me.intercept = lambda _, asked: asked.recovery and peer.Welcome(1, "id-n2", recovery=peer.RecoveryNote())
         (await hello.dial(me, "id-n2", old.address, peer.BULK, lambda: cluster.directory)).close()
+        gate.link_up("id-n2")
+        assert gate.gossip_addresses() == {"id-n2": old.address}
 
 
 @pytest.mark.usefixtures("n2_greets_with_version_1")
