@@ -37,10 +37,6 @@ class NotFound(RaftmftError):
     """The requested resource does not exist."""
 
 
-class NoSuchRoute(NotFound):
-    """The node's version does not have the requested route."""
-
-
 class Conflict(RaftmftError):
     """The request conflicts with the current state."""
 
@@ -251,7 +247,7 @@ def _error(status: int, data: bytes) -> RaftmftError:
     if code == "unknown":
         return OutcomeUnknown(text)
     if status == 404 and text.startswith(NO_ROUTE):
-        return NoSuchRoute(f"{text}; if this node runs an older version, use an upgraded node")
+        return NotFound(f"{text}; if this node runs an older version, use an upgraded node")
     return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
 
 
