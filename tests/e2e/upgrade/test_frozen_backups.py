@@ -1,9 +1,11 @@
 """The commands that need no cluster read the frozen backups and data directory of each release."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
+from raftmft.node.host.settings import FILE_NAME, load, render
 from tests.support.frozen import FROZEN, RELEASES
 from tests.support.frozen.reading import digest, unpack
 
@@ -62,5 +64,8 @@ def test_a_repository_is_extracted_whole(hosts, contents):
 
 @pytest.mark.parametrize("version", CONTENTS)
 def test_recover_examines_a_stopped_member(hosts, contents):
-    found = run(hosts, "recover", "--data-dir", hosts.folder / "data", "--dry-run")
+    data_dir = hosts.folder / "data"
+    if (settings := load(data_dir)).wrap_secret:
+        (data_dir / FILE_NAME).write_text(render(replace(settings, wrap_secret=f"file:{hosts.folder}/wrap.secret")))
+    found = run(hosts, "recover", "--data-dir", data_dir, "--dry-run")
     assert found["users"] >= len(contents["files"])
