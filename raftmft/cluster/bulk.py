@@ -61,7 +61,7 @@ _NO_SEQ = 0
 _RESPONSES: dict[type, tuple[type, ...]] = {
     peer.Put: (peer.Ack, peer.Passed),
     peer.Get: (peer.GetResponse,),
-    peer.GetMany: (peer.GetResponse, peer.Ack),
+    peer.GetMany: (peer.GetResponse,),
 }
 
 
@@ -134,10 +134,7 @@ class BulkPool:
         return await self._ask(member, peer.Get(_NO_SEQ, chunk_id), body=b"", cost=MAX_STORED) or None
 
     async def get_many(self, member: str, ids: Sequence[bytes]) -> list[memoryview]:
-        """Like `get`, for as many of the first chunks as fit into one response. A chunk without a copy is empty.
-
-        Returns no chunks if the member's version does not support this request.
-        """
+        """Like `get`, for as many of the first chunks as fit into one response. A chunk without a copy is empty."""
         body = await self._ask(member, peer.GetMany(_NO_SEQ, tuple(ids)), body=b"", cost=MAX_STORED)
         try:
             return peer.decode_chunks(body, len(ids))

@@ -45,9 +45,9 @@ certificate is accepted and added to the directory for that member, and otherwis
 Exchange = Callable[[object], Awaitable[object]]
 """Sends a value to the peer, and returns the one that the peer has sent."""
 
-HistoryCheck = Callable[[str], Callable[[Exchange | None], Awaitable[None]]]
-"""Called with a member before it is sent the greeting of a control link. The result is called after both greetings,
-with None if the member's release has no such check. It raises PeerRefused unless the link may be used.
+HistoryCheck = Callable[[str], Callable[[Exchange], Awaitable[None]]]
+"""Called with a member before it is sent the greeting of a control link. The result is called after both greetings.
+It raises PeerRefused unless the link may be used.
 """
 
 ReleaseCheck = Callable[[str], Awaitable[None]]
@@ -154,7 +154,7 @@ async def dial(
             welcome = await _say_hello(me, stream, channel, member)
             await _check_release(me, member, welcome.version)
             if check is not None:
-                await check(partial(_exchange, stream) if welcome.checks_history else None)
+                await check(partial(_exchange, stream))
             _tune_for_channel(stream, channel)
         opened = stream
         stream = None  # so that it is not closed below
@@ -211,15 +211,9 @@ async def answer(me: LocalIdentity, stream: PeerTlsStream, directory: Directory)
         await _refuse(me, stream, str(refusal))
         raise
     check = me.check_history(member) if me.check_history and hello.channel == peer.CONTROL else None
-    if check is not None and not hello.checks_history:
-        try:
-            await check(None)
-        except PeerRefused as refusal:
-            await _refuse(me, stream, str(refusal))
-            raise
     welcome = peer.Welcome(min(peer.VERSION, hello.version), me.member, checks_history=check is not None)
     await stream.send_all(peer.encode_welcome(welcome))
-    if check is not None and hello.checks_history:
+    if check is not None:
         await check(partial(_exchange, stream))
     _tune_for_channel(stream, hello.channel)
     return member, hello.channel

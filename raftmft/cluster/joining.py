@@ -123,7 +123,7 @@ class JoinServer:
         kind, table = request
         handler = self._handlers.get(kind)
         if handler is None:
-            return joining.REFUSED, f"{joining.UNKNOWN_KIND}: run the same version on both"
+            return joining.REFUSED, "this member does not know such a request: run the same version on both"
         try:
             return joining.OK, await handler(table)
         except OutcomeUnknown as error:

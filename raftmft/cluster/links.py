@@ -54,8 +54,6 @@ from raftmft.wakeups import beat, next_beat, repeat
 from raftmft.wire import peer
 from raftmft.wire.frames import NONSENSE, FrameError, FrameReader
 
-UNKNOWN_REQUEST = "this member knows no request"
-"""How every version refuses a request of a later one. The reply has no code, so this text cannot be reworded."""
 PING_PERIOD_S = 0.5
 SILENCE_LIMIT_S = 2.5
 HEARD_WITHIN_S = 3 * PING_PERIOD_S
@@ -90,10 +88,6 @@ _LAST = peer.encode_control(peer.LAST, b"")
 
 class RequestFailed(RaftmftError):
     """The peer reported that the request failed. The message gives its reason in one line."""
-
-
-class UnknownRequest(RequestFailed):
-    """The peer runs an earlier version that does not know the request."""
 
 
 class RequestLost(RaftmftError):
@@ -215,8 +209,7 @@ class PeerLinks:
             raise RequestLost(f"{member} did not answer {op} in {timeout_s:g} s")
         status, value = request.answer
         if status != peer.OK:
-            kind = UnknownRequest if UNKNOWN_REQUEST in value else RequestFailed
-            raise kind(f"{member}: {value}")
+            raise RequestFailed(f"{member}: {value}")
         return value
 
     def cut_off(self, member: str) -> None:
@@ -350,7 +343,7 @@ class PeerLinks:
                 await self.request(member, SUCCEED)
                 await self._expect_successor(member, {})
             except RaftmftError:
-                pass  # the peer's version may not support successors, so the link goes down briefly
+                pass  # the peer does not expect a successor then, so the link goes down briefly
             try:
                 return await dial(self._me, member, address, peer.CONTROL, self._directory)
             except (PeerUnreachable, PeerRefused) as error:
@@ -443,7 +436,7 @@ class PeerLinks:
         # SUCCEED may exceed the limit by one, because refusing it would interrupt the link.
         limit = MAX_REQUESTS + 1 if op == SUCCEED else MAX_REQUESTS
         if handler is None:
-            self._answer(link, seq, peer.FAILED, f"{UNKNOWN_REQUEST} {op!r}")
+            self._answer(link, seq, peer.FAILED, f"this member knows no request {op!r}")
         elif link.requests >= limit:
             self.counts["busy"] += 1
             self._answer(link, seq, peer.BUSY, "too many concurrent requests; try again")

@@ -117,7 +117,7 @@ def assess(
     base_s = min(voters_s.values(), default=0.0)
     if before.me in voters_s and not is_farther(voters_s[before.me], base_s):
         # This member is near the majority, so its own round trips stand in for those of members that report no
-        # position, such as those before version 0.5.0.
+        # position yet.
         for member in (positions.keys() - reported.keys()) & round_trips_s.keys():
             voters_s[member] = max(round_trips_s[member], voters_s[before.me])
             members_s[member] = max(round_trips_s[member], members_s[before.me])

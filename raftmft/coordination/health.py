@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-from raftmft.coordination.swim import SMALL_CLUSTER, DiskStatus, LoadReport, MemberView, SyncTimes, WorkReport
+from raftmft.coordination.swim import SMALL_CLUSTER, LoadReport, MemberView, SyncTimes, WorkReport
 from raftmft.coordination.work_meters import GAPS_OVER_S, MAX_STEP_S
 from raftmft.immutable import immutable
 
@@ -75,7 +75,7 @@ class MemberCondition(StrEnum):
 
 @immutable
 class MemberHealth:
-    """A member's condition. The times are None if they are unknown, as for the disks of a member before 0.5.0."""
+    """A member's condition. The times are None if they are unknown."""
 
     condition: MemberCondition = MemberCondition.HEALTHY
     reason: str = ""
@@ -168,11 +168,11 @@ class HealthJudge:
         limit_s = LATE_S + gossip_delay_s(len(seen))
         members, loads = self._split_by_report_age(seen, limit_s)
         following = {
-            member for member, load in loads.items() if _follows(load) and contacts.get(member, 0.0) < SILENT_S
+            member for member, load in loads.items() if load.work.has_leader and contacts.get(member, 0.0) < SILENT_S
         }
         if following:
             self._note_commit(max(loads[member].applied_index for member in following))
-        works = {member: load.work for member, load in loads.items() if load.work is not None}
+        works = {member: load.work for member, load in loads.items()}
         log_highs_ms = [work.log.high_ms for work in works.values()]
         content_highs_ms = [work.content.high_ms for work in works.values()]
         if leader and leader != self._leader:
@@ -188,7 +188,7 @@ class HealthJudge:
             lag_s = self._lag_s(load.applied_index, seen[member].load_age_s)
             disk = self._delay_recovery(record, self._judge_disks(record, load, log_highs_ms, content_highs_ms))
             progress = _judge_progress(record, lag_s, limit_s)
-            if work and has_current_gaps and not progress:
+            if has_current_gaps and not progress:
                 progress = self._judge_leaders_link(member, work, gaps) if member == leader else _judge_link(work, gaps)
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
             record.failing_s = record.failing_s + step_s if is_failing else 0.0
@@ -196,9 +196,7 @@ class HealthJudge:
                 progress = _Finding(MemberCondition.BEHIND, "it is cut off from the members that serve")
                 record.failing_s = FAILED_AFTER_S
             condition, reason, _ = disk or progress or _HEALTHY
-            members[member] = MemberHealth(
-                condition, reason, _sync_s(work.log) if work else None, _sync_s(work.content) if work else None, lag_s
-            )
+            members[member] = MemberHealth(condition, reason, _sync_s(work.log), _sync_s(work.content), lag_s)
         return self._conclude(members, voters, [works[voter] for voter in voters if voter in works])
 
     def _split_by_report_age(
@@ -277,11 +275,6 @@ class HealthJudge:
         self, record: _Record, load: LoadReport, log_highs_ms: list[int], content_highs_ms: list[int]
     ) -> _Finding | None:
         """Returns what is wrong with the member's disks now. A severe finding comes first, and then the log disk."""
-        if load.work is None:  # before version 0.5.0
-            is_stalled = load.disk >= DiskStatus.STALLED
-            return (
-                _Finding(MemberCondition.STALLED, "its disk does not respond", is_severe=True) if is_stalled else None
-            )
         share = RECOVERED_SHARE if record.disk else 1.0
         log = self._judge_disk("log", load.work.log, log_highs_ms, LOG_FLOOR_S, share)
         if load.mode == "witness" or (log and log.is_severe):
@@ -340,10 +333,6 @@ def _of_most_others(figures: list[int], own: int) -> float:
     others = sorted(figures)
     others.remove(own)
     return others[len(others) // 2] if others else math.inf
-
-
-def _follows(load: LoadReport) -> bool:
-    return load.has_quorum if load.work is None else load.work.has_leader
 
 
 def _judge_link(work: WorkReport, gaps: list[int]) -> _Finding | None:

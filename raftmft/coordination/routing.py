@@ -92,7 +92,7 @@ def choose(
     weights = {member.id: max(1, member.weight) for member in able if rank(member, loads[member.id]) == best_rank}
     weights = _near_enough(weights, loads, delays_s)
     evenness = {member: _evenness(loads.get(self_id), loads[member]) for member in weights}
-    listeners_with_clients = sum(evenness[member] if loads[member].activity else 1 for member in weights)
+    listeners_with_clients = sum(evenness.values())
     like_minded = max(1.0, LIKE_MINDED_SHARE * listeners_with_clients)
     unreported = {
         member: count if member == self_id else like_minded * count for member, count in routed_since_report.items()
@@ -155,8 +155,7 @@ def _near_enough(
     for member, score in scores(weights, loads, {}).items():
         totals_s[member] = delays_s[member]
         if score.charge >= SATURATED:
-            activity = loads[member].activity
-            lag_s = activity.lag_ms / 1000 if activity else 0.0
+            lag_s = loads[member].activity.lag_ms / 1000
             totals_s[member] += max(lag_s, TURN_S * score.sessions)
     best_s = min(totals_s[member] for member in nearest)
     return {member: weight for member, weight in weights.items() if member in nearest or totals_s[member] < best_s}
@@ -164,7 +163,7 @@ def _near_enough(
 
 def _evenness(here: LoadReport | None, there: LoadReport) -> float:
     """Returns 1 if clients arrive at another member about as often as here, falling to 0 if none are known to."""
-    if here is None or here.activity is None or there.activity is None:
+    if here is None:
         return 0.0
     return min(
         1.0,
@@ -229,7 +228,7 @@ class Router:
         """Like `choose`, and counts the session as routed. `loads` has this member's current load."""
         routed = self._routed.counts(loads, now)
         mine = loads[self._me]
-        if mine.activity is not None and mine.sessions <= mine.activity.idle_sessions:
+        if mine.sessions <= mine.activity.idle_sessions:
             routed.pop(self._me, None)  # They have ended, and relaying one session after the other would gain nothing.
         chosen = choose(members, loads, routed, self._me, leader, self._kept.at(now), delays_s)
         if chosen is None:

@@ -75,12 +75,8 @@ def scores(
     unreported: Mapping[str, float],
     leader: str | None = None,
 ) -> dict[str, Score]:
-    """Returns the scores of the members in `weights`. `unreported` has the new sessions that their loads lack.
-
-    A member before version 0.4.0 does not report its activity. To compare like with like, all sessions then count as
-    active, and that member is assumed to be at least as busy as a typical one.
-    """
-    activities = {member: activity for member in weights if (activity := loads[member].activity) is not None}
+    """Returns the scores of the members in `weights`. `unreported` has the new sessions that their loads lack."""
+    activities = {member: loads[member].activity for member in weights}
     shared_host = _shared_percent([(one.host_id, one.host_percent) for one in activities.values()])
     shared_quota = _shared_percent([(one.quota_id, one.quota_percent) for one in activities.values()])
     pressures = {
@@ -96,8 +92,7 @@ def scores(
     typical = 0.0
     if pressures:
         typical, _ = sorted(pressures.values())[(len(pressures) - 1) // 2]  # the lower median
-    all_report_activity = len(activities) == len(weights)
-    idle = {member: activities[member].idle_sessions if all_report_activity else 0 for member in weights}
+    idle = {member: activity.idle_sessions for member, activity in activities.items()}
     sessions = {
         member: (counted_sessions(loads[member].sessions, idle[member]) + unreported.get(member, 0))
         * STANDARD_WEIGHT
@@ -109,13 +104,13 @@ def scores(
 
     def score(member: str) -> Score:
         load = loads[member]
-        pressure, resource = pressures.get(member) or (max(typical, load.cpu), "node")
+        pressure, resource = pressures[member]
         busy = busyness(pressure)
         # The typical pressure counts too, or a leader that was spared would attract sessions until it is busy again.
         leading = leader_share * max(busy, busyness(typical)) if member == leader else 0.0
         if busy >= SATURATED and busyness(typical) <= TYPICAL_AT_MOST:
             busy *= SATURATED_FACTOR
-        are_active = all_report_activity and load.sessions - idle[member] > IDLE_SHARE * idle[member]
+        are_active = load.sessions - idle[member] > IDLE_SHARE * idle[member]
         largest, cause = max(
             (sessions[member], "transfers" if are_active else "sessions"),
             (busy * full_charge, resource),

@@ -97,8 +97,6 @@ class DiskStatus(IntEnum):
 class ShareStatus(IntEnum):
     """What a member knows about the chunks that it should store (node/chunks/share.py)."""
 
-    UNREPORTED = 0
-    """It runs a version before 0.5.0."""
     COMPLETE = 1
     SHORT = 2
     """It is complete, but has recently served an upload with too few copies (node/chunks/write_policy.py)."""
@@ -203,14 +201,14 @@ class LoadReport:
     or the one that the member is about to enter ("draining"). `missing_chunks` counts the copies that it knows to be
     missing, locally or on other members. `has_quorum` means that it can serve sessions.
 
-    Version 0.1.0 does not report the fields from `disk` onward. The `_mib` fields are the size of the disk, the space
-    left for content, the size of the stored chunks, and the reclaimable space in segments. `copied_per_min` is the
-    recent rate at which the member received missing chunks, and `copied_bytes_per_s` is the same in bytes.
-    `missing_bytes` is the size of the chunks that it lacks. It is 0 if none are queued, and before version 0.4.0.
+    The `_mib` fields are the size of the disk, the space left for content, the size of the stored chunks, and the
+    reclaimable space in segments. `copied_per_min` is the recent rate at which the member received missing chunks, and
+    `copied_bytes_per_s` is the same in bytes. `missing_bytes` is the size of the chunks that it lacks, or 0 if none are
+    queued.
 
-    `https_port` is 0 if that port is off, or if the member's version has none. `https_audience` is 0 unless the member
-    can serve HTTPS. Members with the same value have certificates that the same clients accept. `ftps_audience` is 0
-    unless the member accepts relayed FTPS sessions. Members with the same value have the same certificate.
+    `https_port` is 0 if that port is off. `https_audience` is 0 unless the member can serve HTTPS. Members with the
+    same value have certificates that the same clients accept. `ftps_audience` is 0 unless the member accepts relayed
+    FTPS sessions. Members with the same value have the same certificate.
     """
 
     sessions: int = 0
@@ -233,20 +231,17 @@ class LoadReport:
     missing_bytes: int = 0
     copied_bytes_per_s: int = 0
     ftps_audience: int = 0
-    activity: ActivityReport | None = None
-    """None before version 0.4.0."""
-    work: WorkReport | None = None
-    """None before version 0.5.0."""
-    share: ShareStatus = ShareStatus.UNREPORTED
+    activity: ActivityReport = ActivityReport()
+    work: WorkReport = WorkReport()
+    share: ShareStatus = ShareStatus.COMPLETE
     shortage: int = 0
     """A value of shortage.Shortage."""
     has_broken_link: bool = False
     """Whether its peer link to some working member keeps failing."""
     position: DistanceReport | None = None
-    """None before version 0.5.0, and until it has measured a majority."""
+    """None until it has measured a majority."""
     copy_lag: CopyLag | None = None
-    reach: Reach | None = None
-    """None before version 0.6.0."""
+    reach: Reach = Reach()
     is_wrapped: bool = False
     """Whether its key files are wrapped."""
 

@@ -2,7 +2,7 @@
 
 The state covers old entries, but the same part of the journal also has the term, the vote, the configuration and
 truncations, and damaged bytes do not reveal which of these they were. The anchor has their result at its position. It
-stays true while the journal grows, so it does not matter if it is out of date, or if an earlier release ignores it.
+stays true while the journal grows, so it does not matter if it is out of date.
 
     anchor = MAGIC(16) version(u32) segment number(u64) salt(u64) offset(u64) records crc32(u32);  see segment.py
 """

@@ -337,7 +337,6 @@ class Components(MemberComponents):
             self.features.get(BackupFeature).lacks_share,
             self.duties.nominate,
             self.distance_monitor.keep_leader,
-            self.space.takes,
         )
         self.confirmation = ChunkConfirmation(
             self.me,

@@ -94,7 +94,7 @@ from raftmft.raft.replica import Replica
 from raftmft.raft.snapshotter import Snapshotter
 from raftmft.server.opening import NodeFiles
 from raftmft.server.recovery_guard import RecoveryGuard
-from raftmft.wire.joining import JOIN, RENEW, RETURN
+from raftmft.wire.joining import JOIN, RETURN
 
 RAFT = "raft"
 GOSSIP = "gossip"
@@ -396,7 +396,6 @@ class MemberComponents:
             files,
             {
                 JOIN: lambda table: self.admitting.join(table),
-                RENEW: lambda table: self.admitting.renew(table),
                 RETURN: lambda table: self.admitting.take_back(table, self.history.ensure_stopped),
             },
             self.keys.present,
@@ -436,7 +435,6 @@ class MemberComponents:
             self.links,
             self.outages,
             self._restart,
-            is_container=secret is not None,
         )
         self._identity.intercept = self.recovery_guard.answer
         self.view.history_problems = lambda: self.recovery_guard.problems() + self.history.problems()

@@ -54,8 +54,7 @@ _MAY_SERVE = "and may serve clients as a separate cluster. Stop it, unless this 
 class RecoveryGuard:
     """Both sides of the inquiries. `run` must be running, and `answer` is the identity's `intercept`.
 
-    `restart` restarts the node, which then runs without links, workers and serving tasks. `is_container` is true under
-    `node --auto`.
+    `restart` restarts the node, which then runs without links, workers and serving tasks.
     """
 
     def __init__(
@@ -67,8 +66,6 @@ class RecoveryGuard:
         links: PeerLinks,
         outages: Outages,
         restart: Callable[[], None],
-        *,
-        is_container: bool,
     ) -> None:
         self._me = me
         self._data_dir = data_dir
@@ -77,7 +74,6 @@ class RecoveryGuard:
         self._links = links
         self._outages = outages
         self._restart = restart
-        self._is_container = is_container
         self._record = read_recoveries(data_dir)
         self._record.clusters.pop(me.cluster_id, None)  # `recover` was interrupted before it changed anything else
         self._old_seen_at: dict[str, float] = {}
@@ -116,10 +112,8 @@ class RecoveryGuard:
             note = replace(note, objects=not note.successors and self._objects_to(asked.survivor))
             return Welcome(VERSION, self._me.member, chain=self._me.full_chain(), recovery=note)
         if note.successors or self.is_given_up:
-            # A release before 0.6.0 exits if it is removed. In a container, it would also discard its state.
-            is_removed = note.survivor == self._me.member and not self._is_container
             refusal = f"raftmft recover has given up your cluster {_GUIDE}"
-            return Welcome(VERSION, self._me.member, refusal, is_removed=is_removed, recovery=note)
+            return Welcome(VERSION, self._me.member, refusal, recovery=note)
         return None
 
     async def run(self) -> None:

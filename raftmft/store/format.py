@@ -39,7 +39,7 @@ ALIGNMENT = 8
 SALT_SIZE = 16
 MAX_CHUNK = MAX_STORED
 GAP = bytes(ID_SIZE)
-"""The chunk id of a gap. Earlier versions treat a gap as a chunk that is never requested."""
+"""The chunk id of a gap."""
 MAX_SEGMENT = (1 << 32) - 1
 """Offsets are 32 bits wide."""
 SEGMENT_MAGIC = b"RMFTSEGM"

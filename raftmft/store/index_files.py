@@ -23,7 +23,7 @@ from raftmft.store.errors import IndexDamaged, StoreBroken
 from raftmft.store.segment_table import DumpedSegments
 
 ROOT = "index.hint-000000"
-"""Versions up to 0.3.0 take this name for an orphaned hint file and delete it, which invalidates the index."""
+"""The name of the index's root. It is not a hint file."""
 _PART = re.compile(r"index\.[0-9a-f]{16}\.(run|log|root)")
 ROOT_MAGIC = b"RMFTINDX"
 LOG_MAGIC = b"RMFTILOG"

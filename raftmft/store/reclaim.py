@@ -55,7 +55,7 @@ MAX_MOVED_CHUNKS = 2048
 ENTRIES_PER_TURN = 256
 """How many entries of a hint file are processed before other threads get a chance to run."""
 
-# The size limits of a gap. Version 0.1.0 cannot skip a longer one, and a host may be downgraded until all upgrade.
+# The size limits of a gap, which are those of a chunk's record.
 MIN_GAP_BYTES = format.record_size(1)
 MAX_GAP_BYTES = format.record_size(CHUNK_SIZE)
 

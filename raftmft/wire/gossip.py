@@ -3,8 +3,8 @@
     datagram   "RMG" | u8 version | 16 B MAC of the rest | msgpack body, at most 1400 B in total
     body       [sender, to, boot, to_boot, seq, issued, echo, kind, number, subject, rumours]
 
-The first rumor of an ACK may have a sixth field: the microseconds since the ping reached the sender's host. It is there
-because earlier versions ignore additional fields of a rumor, but not of the body.
+The first rumor of an ACK may have a sixth field: the microseconds since the ping reached the sender's host. A rumor
+and a load report can be extended, because receivers ignore their additional fields. The body cannot.
 
 Replay protection needs no clocks. Each process has a random *boot* id. A receiver issues a random *token* to each peer
 boot that it hears from, and the peer echoes that token in every message. A message is accepted only if it echoes the
@@ -76,7 +76,7 @@ _MAC_CONTEXT = "raftmft 2026 gossip datagram mac v1"
 _HELLO = 16
 _WELCOME = 17
 _BIG = 1 << 63
-_SPACE_FIELDS = 6
+_LOAD_FIELDS = 29
 _WORK_FIELDS = 9
 _SMALL = (1 << 32) - 1
 """Limits the disk figures so that five load reports fit in a datagram. As a number of MiB, it is 4 PiB."""
@@ -314,7 +314,7 @@ def _parse(body: bytes, is_new_load: IsNewLoad) -> _Parsed:
                 number,
                 subject,
                 tuple([_rumour_in(rumour, is_new_load) for rumour in rumours]),
-                _number_in(rumours[0][5:]) if rumours else 0,
+                _held_us_in(rumours[0]) if rumours else 0,
             )
     raise FrameError("a malformed gossip body")
 
@@ -356,8 +356,8 @@ def _load_out(load: LoadReport) -> tuple[object, ...]:
         _clamp(load.missing_bytes),
         _clamp(load.copied_bytes_per_s),
         *_small((load.ftps_audience,)),
-        None if load.activity is None else _small(load.activity),
-        None if (work := load.work) is None else _small((*work.log, *work.content, *work[2:])),
+        _small(load.activity),
+        _small((*load.work.log, *load.work.content, *load.work[2:])),
         int(load.share),
         min(int(load.shortage), 127),
         int(load.has_broken_link),
@@ -384,104 +384,113 @@ def _rumour_in(value: object, is_new_load: IsNewLoad) -> Rumour:
     raise FrameError("a malformed rumor")
 
 
-def _load_in(value: Any) -> LoadReport:
-    """Decodes a load report. Additional fields are ignored. In version 0.1.0, the last field is has_quorum."""
-    match value:
-        case [sessions, rate, cpu, disk_free, mode, applied, missing, version, has_quorum, *more] if (
-            _counts((sessions, rate, disk_free, applied, missing))
-            and _text(mode, MAX_MODE)
-            and _text(version, MAX_VERSION_TEXT)
-            and isinstance(has_quorum, bool)
-            and isinstance(cpu, int | float)
-            and math.isfinite(cpu)
-        ):
-            return LoadReport(
-                sessions,
-                rate,
-                float(cpu),
-                disk_free,
-                mode,
-                applied,
-                missing,
-                version,
-                has_quorum,
-                *_space_in(more[:_SPACE_FIELDS]),
-                *_pair_in(more[_SPACE_FIELDS:]),
-                *_pair_in(more[_SPACE_FIELDS + 2 :]),
-                _number_in(more[_SPACE_FIELDS + 4 :]),
-                _activity_in(more[_SPACE_FIELDS + 5 :]),
-                _work_in(more[_SPACE_FIELDS + 6 :]),
-                ShareStatus(min(_number_in(more[_SPACE_FIELDS + 7 :]), ShareStatus.UNCHECKED)),
-                _number_in(more[_SPACE_FIELDS + 8 :]),
-                bool(_number_in(more[_SPACE_FIELDS + 9 :])),
-                _position_in(more[_SPACE_FIELDS + 10 :]),
-                _copy_lag_in(more[_SPACE_FIELDS + 11 :]),
-                _reach_in(more[_SPACE_FIELDS + 12 :]),
-                bool(_number_in(more[_SPACE_FIELDS + 13 :])),
-            )
-    raise FrameError("a malformed load report")
+def _held_us_in(rumour: list[object]) -> int:
+    """Returns the sixth field of a rumor, or 0 if it is missing or invalid."""
+    match rumour:
+        case [_, _, _, _, _, held_us, *_] if _count(held_us):
+            return held_us
+    return 0
 
 
-def _space_in(more: list[Any]) -> tuple[DiskStatus, int, int, int, int, int]:
-    """Decodes the disk fields of a load report. Returns the defaults if they are missing or invalid."""
-    match more:
-        case [disk, size, room, live, reclaimable, copied] if _counts(more):
-            return DiskStatus(min(disk, DiskStatus.STUCK)), size, room, live, reclaimable, copied
-    return DiskStatus.FINE, 0, 0, 0, 0, 0
+def _load_in(value: Any) -> LoadReport | None:
+    """Decodes a load report. Additional fields are ignored.
+
+    Returns None for an incomplete one. It is from a release that is refused, and must not spoil the other rumors.
+    """
+    if not isinstance(value, list):
+        raise FrameError("a malformed load report")
+    if len(value) < _LOAD_FIELDS:
+        return None
+    sessions, rate, cpu, disk_free, mode, applied, missing, version, has_quorum, disk = value[:10]
+    disk_mib, room_mib, live_mib, reclaimable_mib, copied_per_min = value[10:15]
+    https_port, https_audience, missing_bytes, copied_bytes_per_s, ftps_audience = value[15:20]
+    activity, work, share, shortage, has_broken_link, position, copy_lag, reach, is_wrapped = value[20:_LOAD_FIELDS]
+    if reach is None:
+        return None
+    activity = _activity_in(activity)
+    work = _work_in(work)
+    reach = _reach_in(reach)
+    if not (
+        _counts((sessions, rate, disk_free, applied, missing, disk, *value[10:20], share, shortage))
+        and _text(mode, MAX_MODE)
+        and _text(version, MAX_VERSION_TEXT)
+        and isinstance(has_quorum, bool)
+        and isinstance(cpu, int | float)
+        and math.isfinite(cpu)
+        and share
+        and activity
+        and work
+        and reach
+    ):
+        raise FrameError("a malformed load report")
+    return LoadReport(
+        sessions,
+        rate,
+        float(cpu),
+        disk_free,
+        mode,
+        applied,
+        missing,
+        version,
+        has_quorum,
+        DiskStatus(min(disk, DiskStatus.STUCK)),
+        disk_mib,
+        room_mib,
+        live_mib,
+        reclaimable_mib,
+        copied_per_min,
+        https_port,
+        https_audience,
+        missing_bytes,
+        copied_bytes_per_s,
+        ftps_audience,
+        activity,
+        work,
+        ShareStatus(min(share, ShareStatus.UNCHECKED)),
+        shortage,
+        bool(has_broken_link),
+        _position_in(position),
+        _copy_lag_in(copy_lag),
+        reach,
+        bool(is_wrapped),
+    )
 
 
-def _pair_in(more: list[object]) -> tuple[int, int]:
-    """Decodes the next two numbers of a load report. Returns zeros if they are missing or invalid."""
-    match more:
-        case [first, second, *_] if _count(first) and _count(second):
-            return first, second
-    return 0, 0
-
-
-def _number_in(more: list[object]) -> int:
-    """Decodes the next number of a load report. Returns 0 if it is missing or invalid."""
-    return more[0] if more and _count(more[0]) else 0
-
-
-def _activity_in(more: list[object]) -> ActivityReport | None:
-    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
+def _activity_in(value: object) -> ActivityReport | None:
+    """Decodes a part of a load report. Like the following functions, it returns None for nil or an invalid value."""
     size = len(ActivityReport._fields)
-    match more:
-        case [list(numbers), *_] if len(numbers) >= size and _counts(numbers[:size]):
+    match value:
+        case list(numbers) if len(numbers) >= size and _counts(numbers[:size]):
             return ActivityReport(*numbers[:size])
     return None
 
 
-def _work_in(more: list[object]) -> WorkReport | None:
-    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
-    match more:
-        case [list(numbers), *_] if len(numbers) >= _WORK_FIELDS and _counts(numbers[:_WORK_FIELDS]):
+def _work_in(value: object) -> WorkReport | None:
+    match value:
+        case list(numbers) if len(numbers) >= _WORK_FIELDS and _counts(numbers[:_WORK_FIELDS]):
             return WorkReport(
                 SyncTimes(*numbers[:3]), SyncTimes(*numbers[3:6]), bool(numbers[6]), numbers[7], numbers[8]
             )
     return None
 
 
-def _position_in(more: list[Any]) -> DistanceReport | None:
-    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
-    match more:
-        case [[voters_us, members_us, list(slow), *_], *_] if all(map(_count, (voters_us, members_us, *slow))):
+def _position_in(value: Any) -> DistanceReport | None:
+    match value:
+        case [voters_us, members_us, list(slow), *_] if _counts((voters_us, members_us, *slow)):
             return DistanceReport(voters_us, members_us, tuple(slow[:MAX_SLOW_LINES]))
     return None
 
 
-def _copy_lag_in(more: list[object]) -> CopyLag | None:
-    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
-    match more:
-        case [[size, seconds, is_growing, *_], *_] if _count(size) and _count(seconds):
+def _copy_lag_in(value: object) -> CopyLag | None:
+    match value:
+        case [size, seconds, is_growing, *_] if _count(size) and _count(seconds):
             return CopyLag(size, seconds, bool(is_growing))
     return None
 
 
-def _reach_in(more: list[Any]) -> Reach | None:
-    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
-    match more:
-        case [[list(unreachable), list(excluded), bool(is_single), bool(is_short), rate, *_], *_]:
+def _reach_in(value: Any) -> Reach | None:
+    match value:
+        case [list(unreachable), list(excluded), bool(is_single), bool(is_short), rate, *_]:
             if _counts((rate, *unreachable, *excluded)):
                 return Reach(tuple(unreachable), tuple(excluded), is_single, is_short, rate)
     return None

@@ -2,8 +2,7 @@
 
     host    Challenge  the hash of its token's secret, and a nonce
     member  Greeting   protocol, cluster id, the content of keys/ca.crt, the member's clock, and a proof
-    host    request    [kind, {...}]: "join"; "renew" from a member whose certificate has expired; or "return" from a
-                       member that has lost its Raft state
+    host    request    [kind, {...}]: "join", or "return" from a member that has lost its Raft state
     member  answer     [status, value]: OK with the result, or REFUSED, NO_QUORUM or UNKNOWN with a one-line reason
 
 The proof is a MAC over the nonce and the member's certificate. The token carries the MAC key, and a member derives it
@@ -34,10 +33,7 @@ NONCE_BYTES = 32
 HASH_CHARS = 64
 _PROOF_CONTEXT = "raftmft 2026-11 join proof v1"
 JOIN = "join"
-RENEW = "renew"
 RETURN = "return"
-UNKNOWN_KIND = "this member does not know such a request"
-"""The start of an earlier version's reply to a request of an unknown kind."""
 OK = "ok"
 REFUSED = "refused"
 NO_QUORUM = "no-quorum"
@@ -84,21 +80,7 @@ class JoinRequest:
     supports: int
     replace: bool = False
     echo: bytes = b""
-    """What the host sends on its peer port, if the member should test that port (cluster/echo.py). 0.1.0 omits it."""
-
-
-@immutable
-class RenewRequest:
-    """A member's request to replace its expired `certificate` (PEM) with one for a new public key (PEM).
-
-    `signature` signs `statement` with the old key.
-    """
-
-    member: str
-    certificate: bytes
-    public_key: bytes
-    clock_ms: int
-    signature: bytes
+    """What the host sends on its peer port, if the member should test that port (cluster/echo.py)."""
 
 
 @immutable
@@ -125,8 +107,8 @@ class ReturnRequest:
     proof: bytes = b""
 
 
-Request = JoinRequest | RenewRequest | ReturnRequest
-KINDS: dict[type, str] = {JoinRequest: JOIN, RenewRequest: RENEW, ReturnRequest: RETURN}
+Request = JoinRequest | ReturnRequest
+KINDS: dict[type, str] = {JoinRequest: JOIN, ReturnRequest: RETURN}
 
 
 @immutable
@@ -146,10 +128,10 @@ class Admitted:
     sealed_ca_key: bytes
     members: list[dict[str, Any]]
     is_paused: bool = False
-    """Whether the cluster was restored and has not been resumed yet. Earlier versions omit it."""
+    """Whether the cluster was restored and has not been resumed yet."""
 
 
-_Message = TypeVar("_Message", Challenge, Greeting, JoinRequest, RenewRequest, ReturnRequest, Admitted)
+_Message = TypeVar("_Message", Challenge, Greeting, JoinRequest, ReturnRequest, Admitted)
 
 
 def proof_key(cluster_key: bytes, token_hash: str) -> bytes:
@@ -190,11 +172,6 @@ def decode_greeting(value: object) -> Greeting:
     return _fill(Greeting, value)
 
 
-def statement(cluster_id: str, member: str, public_key: bytes, clock_ms: int) -> bytes:
-    """Returns the data that the old key signs in a renewal. Replaying it only certifies the same new key again."""
-    return b"raftmft renew v1\0" + frames.encode([cluster_id, member, public_key, clock_ms])
-
-
 def return_statement(cluster_id: str, request: ReturnRequest) -> bytes:
     """Returns the data that both keys sign in a ReturnRequest."""
     return b"raftmft return v1\0" + frames.encode(
@@ -226,12 +203,7 @@ def decode_request(value: object) -> tuple[str, dict[str, object]]:
 
 def decode_join(table: dict[str, object]) -> JoinRequest:
     """Decodes the fields of a JOIN request."""
-    return _fill(JoinRequest, {"echo": b"", **table})
-
-
-def decode_renew(table: dict[str, object]) -> RenewRequest:
-    """Decodes the fields of a RENEW request."""
-    return _fill(RenewRequest, table)
+    return _fill(JoinRequest, table)
 
 
 def decode_return(table: dict[str, object]) -> ReturnRequest:
@@ -249,7 +221,7 @@ def decode_answer(value: object) -> tuple[str, Admitted | str]:
     if type(value) is not list or len(value) != 2 or value[0] not in (OK, REFUSED, NO_QUORUM, UNKNOWN):
         raise FrameError("a malformed answer")
     if value[0] == OK:
-        return OK, _fill(Admitted, {"is_paused": False, **value[1]} if type(value[1]) is dict else value[1])
+        return OK, _fill(Admitted, value[1])
     if type(value[1]) is not str or len(value[1]) > MAX_TEXT:
         raise FrameError("a malformed answer")
     return value[0], value[1]

@@ -174,7 +174,7 @@ class Get:
 @immutable
 class GetMany:
     """A bulk request for up to MAX_GET_MANY chunks. The body of its GetResponse has as many of the first ones as fit
-    (`encode_chunks`). Versions before 0.4.0 refuse it with an Ack.
+    (`encode_chunks`).
     """
 
     seq: int

@@ -13,7 +13,7 @@ import trio.testing
 from raftmft.cluster import hello, links
 from raftmft.cluster.dialling import MAX_BACKOFF_S
 from raftmft.cluster.hello import PeerRefused, PeerRemovedUs, PeerUnreachable
-from raftmft.cluster.links import RequestFailed, RequestLost, UnknownRequest
+from raftmft.cluster.links import RequestFailed, RequestLost
 from raftmft.cluster.succession import WAS_REMOVED
 from raftmft.errors import RaftmftError
 from raftmft.wire import peer
@@ -293,7 +293,7 @@ async def test_unknown_message_kinds_are_counted_and_the_link_stays_up(tmp_path)
         heard = []
         n1.links.on_message("raft", lambda member, body: heard.append(body))
         n2.links.send("n1", "later", b"\x00" * 100)
-        with pytest.raises(UnknownRequest, match="knows no request 'later'"):
+        with pytest.raises(RequestFailed, match="knows no request 'later'"):
             await n2.links.request("n1", "later", {"a": [1]}, timeout_s=GUARD_S)
         n2.links.send("n1", "raft", b"x")
         await until(lambda: heard)

@@ -214,7 +214,7 @@ async def test_batches_share_round_trips_within_the_budget(world, autojump_clock
     assert world.storage.survivors() == set(ids) and trio.current_time() == pytest.approx(seconds)
 
 
-@pytest.mark.parametrize("fault", ["none", "old version", "damaged", "lies", "hangs", "too large"])
+@pytest.mark.parametrize("fault", ["none", "damaged", "lies", "hangs", "too large"])
 async def test_a_batch_is_fetched_despite_a_faulty_first_member(tmp_path, monkeypatch, fault):
     contents = [os.urandom(300_000 if fault == "too large" else 100) for _ in range(6)]
     chunks = {blake3(data).digest(): data for data in contents}
@@ -224,16 +224,7 @@ async def test_a_batch_is_fetched_despite_a_faulty_first_member(tmp_path, monkey
         for node, ids in ((n2, common), (n3, [rare, *common])):
             for chunk_id in ids:
                 node.storage.append(chunk_id, chunks[chunk_id])
-        if fault == "old version":
-            decode = peer.decode_bulk
-            monkeypatch.setattr(
-                peer,
-                "decode_bulk",
-                lambda *args: (
-                    peer.Unknown(message.seq) if isinstance(message := decode(*args), peer.GetMany) else message
-                ),
-            )
-        elif fault == "damaged":
+        if fault == "damaged":
             n2.storage.damage(common[1])
         elif fault == "lies":
             n2.storage.read = lambda *_: b"lies"

@@ -110,7 +110,7 @@ def test_all_members_agree_on_the_distant_ones(sites, slow, distant):
     assert {seen_by(me, sites, slow=slow).distant for me in "abcde"[: len(sites)]} == {frozenset(distant)}
 
 
-def test_a_member_of_an_earlier_version_is_judged_by_its_round_trip():
+def test_a_member_without_a_position_is_judged_by_its_round_trip():
     assert seen_by("a", "xxy", old="bc").distant == {"c"}
     assert not seen_by("c", "xxy", old="ab").distant
 

@@ -7,16 +7,17 @@ from dataclasses import replace
 import pytest
 
 from raftmft.coordination.health import MAX_RECOVERY_S, RECOVERY_S, Assessment, HealthJudge
-from raftmft.coordination.swim import DiskStatus, LoadReport, MemberView, SyncTimes, WorkReport
+from raftmft.coordination.swim import LoadReport, MemberView, SyncTimes, WorkReport
 from raftmft.coordination.work_meters import SAMPLE_S, PauseMeter, SyncMeter
 
 STALL_S = 3.5
-OLD = LoadReport(applied_index=9, has_quorum=True)
 
 
 def load(log_ms: int = 2, content_ms: int = 2, *, pending_ms: int = 0, has_leader: bool = True) -> LoadReport:
     log = SyncTimes(log_ms, max(log_ms, pending_ms), pending_ms)
-    return replace(OLD, work=WorkReport(log, SyncTimes(content_ms, content_ms), has_leader))
+    return LoadReport(
+        applied_index=9, has_quorum=True, work=WorkReport(log, SyncTimes(content_ms, content_ms), has_leader)
+    )
 
 
 WELL = load()
@@ -56,9 +57,6 @@ class Observer:
         ((load(has_leader=False),) * 3, "healthy", "", ""),
         ((replace(WELL, applied_index=8), WELL, WELL), "behind", "a", "a"),
         ((WELL, WELL, replace(load(has_leader=False), applied_index=99)), "healthy", "c", "c"),
-        ((OLD, WELL, OLD), "healthy", "", ""),
-        ((replace(OLD, applied_index=8), WELL, WELL), "behind", "a", "a"),
-        ((replace(OLD, disk=DiskStatus.STALLED), WELL, WELL), "stalled", "a", "a"),
     ],
 )
 def test_the_condition_of_a_member_decides_whether_it_is_avoided_or_failed(
@@ -70,7 +68,7 @@ def test_the_condition_of_a_member_decides_whether_it_is_avoided_or_failed(
 
 def test_a_stale_report_or_missing_acknowledgments_make_a_member_unhealthy() -> None:
     assert Observer().watch(1, WELL, WELL, WELL, age_s=6).members["a"].condition == "unreachable"
-    assert Observer().watch(4, OLD, WELL, WELL, silent_s=3).members["a"].condition == "behind"
+    assert Observer().watch(4, WELL, WELL, WELL, silent_s=3).members["a"].condition == "behind"
 
 
 def test_each_relapse_prolongs_the_recovery_up_to_a_limit() -> None:

@@ -91,9 +91,9 @@ def test_the_local_member_is_preferred_unless_another_is_clearly_less_loaded():
 
 
 def test_high_cpu_use_outweighs_a_lower_session_count():
-    loads = {"a": replace(IDLE, sessions=4, cpu=1.0), "b": replace(IDLE, sessions=5), "c": replace(IDLE, sessions=9)}
+    loads = {"a": measured(4, node_percent=100), "b": replace(IDLE, sessions=5), "c": replace(IDLE, sessions=9)}
     assert choose(THREE, loads, {}, "c") == "b"
-    loads["b"] = replace(IDLE, sessions=5, cpu=1.0)
+    loads["b"] = measured(5, node_percent=100)
     assert choose(THREE, loads, {}, "c") == "c"
 
 
@@ -281,11 +281,6 @@ def test_the_leader_of_a_large_cluster_is_spared_only_under_load():
     names = "abcdefghi"
     assert burst(dict.fromkeys(names, measured()), names * 3, "a") == names * 3
     assert "a" not in burst(dict.fromkeys(names, measured(2, workers_percent=95)), names * 3, "a")
-
-
-@pytest.mark.parametrize("newer", [measured(30, idle_sessions=30), measured(30, workers_percent=100)])
-def test_a_member_of_an_earlier_version_gets_its_share(newer):
-    assert 8 <= burst({"a": newer, "b": newer, "c": replace(IDLE, sessions=30)}, "a" * 45).count("c") <= 15
 
 
 def test_sequential_sessions_are_not_relayed():

@@ -60,10 +60,7 @@ def _request(body: bytes) -> None:
     if request is None:
         return
     kind, table = request
-    decode: Callable[[dict[str, Any]], joining.Request] = {
-        joining.JOIN: joining.decode_join,
-        joining.RETURN: joining.decode_return,
-    }.get(kind, joining.decode_renew)
+    decode = joining.decode_join if kind == joining.JOIN else joining.decode_return
     value = refused(lambda: decode(table), FrameError)
     if value is not None:
         comes_back(
@@ -106,7 +103,6 @@ def seeds() -> Sequence[bytes]:
         "m", "active", "c", "id", 3, b"pem", "1", b"k" * 32, "ssh-ed25519 A", b"s", b"s", [member]
     )
     join = joining.JoinRequest(b"s" * 32, "n2", "host", 7400, 7400, 2222, b"pem", 5, "0.1.0", 1)
-    renew = joining.RenewRequest("m", b"pem", b"pem", 5, b"signature")
     back = joining.ReturnRequest("m", b"pem", b"pem", "f" * 64, "h", 1, 2, 3, 5, "0.1.0", 2, b"signature", b"proof")
     entry = Configuration(("a", "b")).encode()
     talk: list[raft.RaftMessage] = [
@@ -143,7 +139,6 @@ def seeds() -> Sequence[bytes]:
         (6, joining.encode_challenge(joining.Challenge("a" * 64, b"n" * 32))),
         (7, joining.encode_greeting(joining.Greeting(1, "c", b"pem", 5, b"p" * 32))),
         (8, joining.encode_request(joining.JOIN, join)),
-        (8, joining.encode_request(joining.RENEW, renew)),
         (8, joining.encode_request(joining.RETURN, back)),
         (9, joining.encode_answer(joining.OK, admitted)),
         (9, joining.encode_answer(joining.REFUSED, "no")),

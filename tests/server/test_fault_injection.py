@@ -79,12 +79,6 @@ async def test_only_one_fault_runs_at_a_time_and_it_ends_automatically(nursery, 
     assert refusals[2:] == ["", "it is already in a drill", "a is in a drill", ""]
 
 
-async def test_a_member_of_an_earlier_version_is_not_asked_to_slow_its_disk():
-    links = Mock(request=AsyncMock(return_value={"fault": "", "not_ready": "", "kinds": ["kill", "pause"]}))
-    assert "upgrade it" in await Faults("a", links, facts, {}, lambda: None).begin("b", "slow-disk", 5)
-    links.request.assert_awaited_once()
-
-
 async def test_a_full_disk_is_refused_if_it_would_stop_uploads():
     """With two storing members, uploads continue if one is lost, but not if it is full."""
     links = Mock(request=AsyncMock(return_value={"fault": "", "not_ready": ""}))

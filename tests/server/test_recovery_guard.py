@@ -41,7 +41,6 @@ def site(tmp_path, monkeypatch):
         links,
         Mock(),
         site.restart,
-        is_container=False,
     )
     return site
 

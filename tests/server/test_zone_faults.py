@@ -6,7 +6,6 @@ from functools import partial
 import pytest
 import trio
 
-from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.members.facts import StatusFacts
@@ -17,18 +16,17 @@ NAMES = ("a1", "a2", "b1", "b2", "w1")
 LATENCY_S = 0.01
 
 
-def facts(names=NAMES, older="", dead=""):
+def facts(names=NAMES, dead=""):
     rows = [
         replace(
             MemberRow(name, name, "h", 1, 1, 2, "", "witness" if name == "w1" else "active"),
             zone=name[0],
-            supports=RELEASE_0_5 if name == older else RELEASE_0_6,
         )
         for name in names
     ]
     states = {name: "dead" if name == dead else "alive" for name in names}
     loads = {name: {"has_quorum": True} for name in names}
-    return StatusFacts("c", rows, states, loads, {}, "a1", 1, 1, True, 3, 10, names, level=RELEASE_0_6)
+    return StatusFacts("c", rows, states, loads, {}, "a1", 1, 1, True, 3, 10, names)
 
 
 class Sites:
@@ -85,7 +83,7 @@ async def test_a_zone_fails_at_once_and_excludes_other_faults(sites, autojump_cl
 
 @pytest.mark.parametrize(
     ("view", "why"),
-    [(facts(dead="b2"), "b2 is dead"), (facts(older="w1"), "upgrade w1"), (facts(NAMES[:3]), "quorum")],
+    [(facts(dead="b2"), "b2 is dead"), (facts(NAMES[:3]), "quorum")],
 )
 async def test_no_member_fails_if_one_objects(sites, autojump_clock, view, why):
     sites.views["a2"] = view

@@ -53,6 +53,10 @@ PING = SwimMessage(
 )
 
 
+def encoded_load() -> list[object]:
+    return msgpack.unpackb(msgpack.packb(gossip._load_out(LOAD)))
+
+
 class Net:
     """Two or more members; every datagram is kept, as by somebody who listens."""
 
@@ -289,7 +293,7 @@ def test_a_later_version_is_dropped_not_misread():
     assert net.at["b"].dropped["version"] == 1
 
 
-GOOD = ["a", "b", b"B" * 8, b"", 1, b"", b"", 0, 1, "b", [["a", 0, 1, 1, [0, 0, 0.5, 0, "active", 0, 0, "v", True]]]]
+GOOD = ["a", "b", b"B" * 8, b"", 1, b"", b"", 0, 1, "b", [["a", 0, 1, 1, encoded_load()]]]
 HUGE = 1 << 63
 
 
@@ -327,16 +331,18 @@ MALFORMED = [
     *[changed(10, value, 0, 1) for value in (3, -1, None, True)],
     *[changed(10, value, 0, 2) for value in (-1, MAX_INCARNATION + 1, None, 0.5)],
     *[changed(10, value, 0, 3) for value in (-1, HUGE, None)],
-    *[changed(10, value, 0, 4) for value in ([], 5, "x", [0] * 9)],
-    *[changed(10, value, 0, 4, n) for n in (0, 1, 3, 5, 6) for value in (-1, HUGE, None, 0.5, "0")],
+    *[changed(10, value, 0, 4) for value in (5, "x", [0] * 29)],
+    *[changed(10, value, 0, 4, n) for n in (0, 1, 3, 5, 6, 9, 10, 19, 22, 23) for value in (-1, HUGE, None, 0.5, "0")],
     *[changed(10, value, 0, 4, 2) for value in (math.nan, math.inf, None, "1")],
     *[changed(10, value, 0, 4, 4) for value in (None, 1, "x" * 17)],
     *[changed(10, value, 0, 4, 7) for value in (None, 1, "x" * 33)],
     *[changed(10, value, 0, 4, 8) for value in (None, 1, "yes")],
+    *[changed(10, value, 0, 4, n) for n in (20, 21, 27) for value in (5, [1], [-1] * 10)],
+    changed(10, 0, 0, 4, 22),
 ]
 
 
-@pytest.mark.parametrize("body", MALFORMED, ids=repr)
+@pytest.mark.parametrize("body", MALFORMED)
 def test_a_malformed_body_is_dropped_despite_a_valid_signature(body):
     codec = GossipCodec("b", KEY)
     assert codec.decode(signed(msgpack.packb(body)), MEMBERS, 0.0) == gossip.NOTHING
@@ -447,19 +453,18 @@ def test_rumours_that_do_not_fit_are_left_out_from_the_end():
     assert got.rumours == narrow.rumours[:5]
 
 
-def test_a_members_activity_arrives_and_an_invalid_one_is_ignored():
+def test_a_members_activity_arrives_and_may_be_extended():
     rumour = Rumour("a", Liveness.ALIVE, 1, 1, LoadReport(activity=ActivityReport(*range(10))))
     ((_, _, got),) = acquainted().send("a", "b", SwimMessage(SwimMessageKind.PING, 1, "b", (rumour,)))
     assert got.rumours == (rumour,)
-    assert gossip._activity_in([[*range(10), "later"]]) == ActivityReport(*range(10))
-    assert {gossip._activity_in(more) for more in ([], [None], [[1]], [[-1] * 10], ["0123456789"])} == {None}
+    assert gossip._activity_in([*range(10), "later"]) == ActivityReport(*range(10))
 
 
 def test_a_members_position_arrives_and_an_invalid_one_is_ignored():
     rumour = Rumour("a", Liveness.ALIVE, 1, 1, LoadReport(position=gossip.DistanceReport(1, 2, (3,))))
     ((_, _, got),) = acquainted().send("a", "b", SwimMessage(SwimMessageKind.PING, 1, "b", (rumour,)))
     assert got.rumours == (rumour,)
-    assert {gossip._position_in(more) for more in ([], [None], [[1]], [[-1, 1, []]], [[1, 1, ["x"]]])} == {None}
+    assert {gossip._position_in(more) for more in (None, [1], [-1, 1, []], [1, 1, ["x"]])} == {None}
 
 
 def test_an_invalid_load_is_sent_as_a_valid_one():
@@ -471,15 +476,18 @@ def test_an_invalid_load_is_sent_as_a_valid_one():
     assert got.rumours[0].load == LoadReport(0, (1 << 63) - 1, 1.0, 0, "m" * 16, 3, 0, "v" * 32, True)
 
 
-def test_the_disk_fields_of_a_load_report_are_optional() -> None:
-    load = [3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True]
-    wanted = LoadReport(3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True)
-    assert gossip._load_in(load) == wanted
-    assert gossip._load_in([*load, 2, 10, 4, 3, 1, 60]) == gossip._load_in([*load, 2, 10, 4, 3, 1, 60, "later"])
-    assert gossip._load_in([*load, 2, 10, 4, 3, 1, 60]).disk is DiskStatus.FULL
-    assert gossip._load_in([*load, 99, 10, 4, 3, 1, 60]).disk is DiskStatus.STUCK, "worse than any that is known"
-    for nonsense in ([-1, 1, 1, 1, 1, 1], [2], [2, 10, 4, 3, 1, "x"]):
-        assert gossip._load_in([*load, *nonsense]) == wanted
+def test_a_later_version_may_extend_a_load_report() -> None:
+    load = encoded_load()
+    assert gossip._load_in([*load, "later"]) == LOAD
+    load[9] = 99
+    assert gossip._load_in(load).disk is DiskStatus.STUCK, "worse than any that is known"
+
+
+def test_a_rumor_with_an_incomplete_load_report_is_used_without_it() -> None:
+    load = encoded_load()
+    without_reach = [*load[:27], None, *load[28:]]  # as 0.6.0 passes on the report of a release that is refused
+    for incomplete in (load[:9], load[:-1], without_reach):
+        assert gossip._rumour_in(["a", 0, 5, 2, incomplete], lambda *_: True) == Rumour("a", Liveness(0), 5, 2)
 
 
 def test_a_known_load_report_is_not_decoded_but_its_rumor_is():
@@ -500,4 +508,4 @@ def test_a_report_about_a_partition_of_the_largest_cluster_fits_in_a_datagram():
     )
     ((_, _, got),) = acquainted().send("a", "b", message)
     assert got == message
-    assert {gossip._reach_in(more) for more in ([], [None], [[[], []]], [[["x"], [], True, True, 0]])} == {None}
+    assert {gossip._reach_in(more) for more in (None, [[], []], [["x"], [], True, True, 0])} == {None}

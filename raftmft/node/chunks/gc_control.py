@@ -19,7 +19,6 @@ CANCEL = "cancel"
 REBUILD = "rebuild"
 STATUS_LIMIT_S = 3.0
 ACTION_LIMIT_S = 8.0
-NEEDS_UPGRADE = "this member's version does not report its garbage collection; upgrade it to 0.4.0 or later"
 
 
 class GcControl:
@@ -30,7 +29,7 @@ class GcControl:
         self._audit = audit
         self._sweeper = sweeper
         self._actions = {STATUS: None, AUDIT: audit.begin, CANCEL: audit.cancel, REBUILD: audit.rebuild}
-        self._request = MemberRequest(me, links, OPERATION, self._answer, NEEDS_UPGRADE)
+        self._request = MemberRequest(me, links, OPERATION, self._answer)
 
     def numbers(self) -> dict[str, float]:
         """Returns this member's metrics."""

@@ -5,7 +5,7 @@ cluster/bulk.py, an order counts against the worker's budget for its first membe
 replicator has abandoned it. This limits the buffers that a worker has in use for a stalled member.
 
 If a worker cannot reach a member that this node still hears, the node sends the chunk over its own bulk connection.
-That member has an earlier version, is stopping, or is replacing a worker.
+That member is stopping or replacing a worker.
 """
 
 from __future__ import annotations

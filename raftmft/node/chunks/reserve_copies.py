@@ -19,7 +19,6 @@ from raftmft.errors import RaftmftError
 from raftmft.store.disk import SegmentStore
 
 OPERATION = "chunks.reserve"
-"""Members before version 0.5.0 refuse it."""
 ASK_LIMIT_S = 10.0
 
 

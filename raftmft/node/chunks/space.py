@@ -180,9 +180,8 @@ class DiskMonitor:
     def volume(self, members: Iterable[str], replicas: int) -> tuple[int, int]:
         """Returns the total and the remaining capacity of these members, in bytes of files."""
         loads = [load for member in members if (load := self._load_of(member)) is not None]
-        # Version 0.1.0 reports only the free space.
-        sizes = [(load.disk_mib << 20) or load.disk_free for load in loads]
-        rooms = [load.room_mib << 20 if load.disk_mib else load.disk_free for load in loads]
+        sizes = [load.disk_mib << 20 for load in loads]
+        rooms = [load.room_mib << 20 for load in loads]
         copies = min(replicas, len(loads))
         return files_bytes(sizes, copies), files_bytes(rooms, copies)
 

@@ -205,7 +205,7 @@ class ContentSurvey:
             else:
                 await self._links.request(member, LACKING, {"ids": ids}, timeout_s=ASK_LIMIT_S)
         except RaftmftError:
-            pass  # the member is busy or runs an older version, and its repairer finds the chunks later
+            pass  # the member is busy, and its repairer finds the chunks later
 
     async def _all_owed(self, placing: Placing) -> list[int] | None:
         """Returns the positions for which any member owes copies, or None if a member does not report them."""

@@ -38,7 +38,7 @@ SEED_FORMAT = 2
 CLEAN_MAGIC = b"raftmft clean "
 CLEAN_FORMAT = 1
 CLEAN_DIGITS = 49
-"""Pads the marker's first line to 64 bytes. The first release reads only that much, and so ignores the second line."""
+"""Pads the marker's first line to 64 bytes. The shorter marker of the first release has no second line."""
 _CLEAN_LINE = b"%s%0*d\n" % (CLEAN_MAGIC, CLEAN_DIGITS, CLEAN_FORMAT)
 LIKELY_FORMATS = range(1, 100)
 """A format number outside this range indicates damage rather than a later version."""

@@ -1,6 +1,6 @@
 """The file `keys/recoveries.json`: the clusters that `recover` has given up on this host, and whether its own was.
 
-It is not replicated, so that it works at every feature level and before the node has a quorum. It survives an automatic
+It is not replicated, so that it works before the node has a quorum. It survives an automatic
 rejoin, and `join --replace` removes it.
 """
 

@@ -405,7 +405,8 @@ _LATER = (
     "wrap_secret",
     "old_wrap_secret",
 )
-"""These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
+"""These keys are omitted from the file while they have their defaults. A new key belongs here, because the
+previous release rejects unknown keys.
 """
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.links import PeerLinks, RequestFailed
+from raftmft.cluster.links import PeerLinks
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
@@ -69,10 +69,7 @@ class FtpMembers:
 
         async def ask(member: str) -> None:
             with suppress(RaftmftError, KeyError, TypeError, ValueError):
-                try:
-                    answer = await self._links.request(member, OPERATION, timeout_s=ASK_LIMIT_S)
-                except RequestFailed:  # its version has no FTP
-                    answer = asdict(MemberFtp())
+                answer = await self._links.request(member, OPERATION, timeout_s=ASK_LIMIT_S)
                 answers[member] = MemberFtp(
                     int(answer["port"]),
                     int(answer["implicit_port"]),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from typing import Any
 
 import trio
@@ -12,7 +12,7 @@ import trio
 from raftmft.cluster import echo
 from raftmft.cluster.certificates import CertificateFiles, expires_at, fingerprint_of_pem, is_signed_by, sign_member
 from raftmft.cluster.joining import check_clock
-from raftmft.core.commands import CertAdd, MemberAdmit, MemberReturn, MemberSpec
+from raftmft.core.commands import MemberAdmit, MemberReturn, MemberSpec
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.placement import HEIR
 from raftmft.core.members.rejoin import NOT_LISTED
@@ -20,7 +20,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.keys.authority import Authority
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.wire.joining import Admitted, decode_join, decode_renew, decode_return, return_statement, statement
+from raftmft.wire.joining import Admitted, decode_join, decode_return, return_statement
 from raftmft.wire.token import hash_of
 
 DEAD_WAIT_S = 4.5
@@ -109,34 +109,6 @@ class Admitting:
                     "member: stop its node and try again, or use a different --name"
                 )
             await trio.sleep(LOOK_EVERY_S)
-
-    async def renew(self, table: dict[str, Any]) -> Admitted:
-        """Issues a new certificate to a member before version 0.5.0 whose certificate has expired.
-
-        The expired certificate must still be listed, and its key must have signed the request. Raises RaftmftError or
-        FrameError.
-        """
-        request = decode_renew(table)
-        check_clock(request.clock_ms, self._clock_ms(), "this cluster")
-        await self._epoch.barrier()
-        machine = self._state.machine
-        authority = self._authority.file_content()
-        signed_text = statement(machine.settings.cluster_id, request.member, request.public_key, request.clock_ms)
-        if not is_signed_by(request.certificate, authority, signed_text, request.signature):
-            raise RaftmftError("the renewal request is not signed by the key of a certificate of this cluster")
-        listed = machine.certificates.listed().get(fingerprint_of_pem(request.certificate))
-        member = machine.members.get(request.member)
-        if listed != request.member or member is None:
-            raise RaftmftError(
-                "the certificate was revoked or retired, or its member was removed: remove the member "
-                "and join this host again"
-            )
-        certificate = sign_member(self._authority.for_members(), member.id, request.public_key)
-        await self._epoch.value(CertAdd(member.id, fingerprint_of_pem(certificate), _expiry_ms(certificate)))
-        # Send no secrets: the request does not name its addressee, so a removed host may have forwarded it.
-        return replace(
-            self._admitted(member.id, member.mode, certificate), cluster_key=b"", sealed_host_key=b"", sealed_ca_key=b""
-        )
 
     async def take_back(self, table: dict[str, Any], ensure_stopped: Callable[[str], Awaitable[None]]) -> Admitted:
         """Like `join`, but for a damaged member that rejoins with a new identity.

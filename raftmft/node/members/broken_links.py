@@ -6,8 +6,7 @@ each request and are finally ended. The leader therefore hands over to a voter t
 takes less than the deadline of an operation, so the waiting requests succeed.
 An excluded member (partition_monitor.py) has no sessions, and is no reason to hand over.
 
-The successor must reach strictly more members than the leader, so leadership cannot circle between broken links. A
-member before version 0.4.0 does not report what it reaches, and is not chosen.
+The successor must reach strictly more members than the leader, so leadership cannot circle between broken links.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.links import PeerLinks, RequestFailed
+from raftmft.cluster.links import PeerLinks
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.members.view import ClusterView
@@ -111,8 +110,7 @@ class BrokenLinks:
 
         async def probe(member: str) -> None:
             with suppress(RaftmftError):
-                with suppress(RequestFailed):  # the refusal of an earlier version is an answer too
-                    await self._links.request(member, REACHED, {"probe": []}, timeout_s=PROBE_LIMIT_S)
+                await self._links.request(member, REACHED, {"probe": []}, timeout_s=PROBE_LIMIT_S)
                 reached.add(member)
 
         async with trio.open_nursery() as nursery:

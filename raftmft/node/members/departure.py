@@ -37,7 +37,7 @@ class Departure:
     async def end_idle(self) -> int:
         """Ends the idle connections that this node serves or relays, and returns how many connections remain.
 
-        An older or unreachable member ends none, so the connections that are relayed to it remain.
+        An unreachable member ends none, so the connections that are relayed to it remain.
         """
         async with trio.open_nursery() as nursery:
             for member, addresses in self._relayed().items():

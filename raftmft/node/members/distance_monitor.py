@@ -83,7 +83,7 @@ class DistanceMonitor:
         if member == self._me:
             await self._asked_to_keep(member, {})
             return
-        with suppress(RaftmftError):  # before version 0.5.0, it stays anyway
+        with suppress(RaftmftError):
             await self._links.request(member, KEEP_LEADING, timeout_s=ASK_LIMIT_S)
 
     async def _asked_to_keep(self, _: str, __: object) -> None:

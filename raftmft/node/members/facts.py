@@ -10,7 +10,7 @@ from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import MemberCondition, MemberHealth
 from raftmft.coordination.routing import SERVING
 from raftmft.coordination.survival import ClusterModel, LayoutMember
-from raftmft.coordination.swim import CopyLag, DiskStatus, LoadReport, Reach, ShareStatus, member_tag
+from raftmft.coordination.swim import CopyLag, DiskStatus, LoadReport, ShareStatus, member_tag
 from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
 from raftmft.immutable import immutable
@@ -81,15 +81,14 @@ class StatusFacts:
         members = []
         for row in self.members:
             load = self.load_of(row)
-            reach = load.reach or Reach(is_short=load.share is ShareStatus.SHORT)  # there is none before version 0.6.0
             member = replace(
                 layout_of(row, self.voters),
                 serves=bool(row.joined) and row.mode in SERVING and load.mode in SERVING,
                 is_working=self.is_working(row),
                 has_space=DiskStatus(load.disk).has_space,
                 share=self.share_of(row),
-                has_single_zone_copies=reach.has_single_zone_copies,
-                is_short=reach.is_short,
+                has_single_zone_copies=load.reach.has_single_zone_copies,
+                is_short=load.reach.is_short,
                 unreachable=_unreachable(load, loads) - {row.id},
             )
             members.append(member)
@@ -111,12 +110,12 @@ class StatusFacts:
         return self.health_of(member).condition.value if state == "alive" else state
 
     def share_of(self, member: MemberRow) -> ShareStatus:
-        """Returns what is known of a storing member's content. For earlier versions, that is inferred."""
+        """Returns what is known of a storing member's content."""
         load = self.load_of(member)
         if not self.chunk_count:
             return ShareStatus.COMPLETE
-        if load.share is ShareStatus.UNREPORTED:
-            return ShareStatus.UNCHECKED if load.missing_chunks or member.id not in self.loads else ShareStatus.COMPLETE
+        if member.id not in self.loads:
+            return ShareStatus.UNCHECKED
         return ShareStatus.TRAILING if load.copy_lag and load.share is ShareStatus.COMPLETE else load.share
 
     def copy_lag_of(self, member: MemberRow) -> CopyLag | None:
@@ -150,7 +149,5 @@ def layout_of(row: MemberRow, voters: Collection[str]) -> LayoutMember:
 
 
 def _unreachable(load: LoadReport, loads: Mapping[str, LoadReport]) -> frozenset[str]:
-    if load.reach is None:  # version 0.5.0 does not report the other end of a broken peer link
-        return frozenset(member for member, other in loads.items() if load.has_broken_link and other.has_broken_link)
     tags = load.reach.unreachable
     return frozenset(member for member in loads if tags and member_tag(member) in tags)

@@ -52,8 +52,7 @@ class Handover:
 
     `states` returns each member's liveness by id: alive, suspect or dead. `is_restoring` returns whether this member
     still copies its share of a backup's content, which the repairer does not count. `nominate` makes this leader give
-    a member a vote. `keep` informs a leader that it was chosen. `has_space` returns whether a member last reported
-    space for content. The constructor registers the request handlers.
+    a member a vote. `keep` informs a leader that it was chosen. The constructor registers the request handlers.
     """
 
     def __init__(
@@ -67,7 +66,6 @@ class Handover:
         is_restoring: Callable[[], bool] = lambda: False,
         nominate: Callable[[str], None] = lambda _: None,
         keep: Callable[[str], Awaitable[None]] | None = None,
-        has_space: Callable[[str], bool] = lambda _: True,
     ) -> None:
         self._me = me
         self._links = links
@@ -78,7 +76,6 @@ class Handover:
         self._is_restoring = is_restoring
         self._nominate = nominate
         self._keep = keep
-        self._has_space = has_space
         links.handle(HAND_OVER, self._asked_to_hand_over)
         links.handle(STANDING, self._asked_for_standing)
 
@@ -126,15 +123,11 @@ class Handover:
         async def ask(member: str, name: str) -> None:
             try:
                 standing = await self._standing_of(member)
-                if isinstance(standing, dict) and standing.get("restoring"):
+                if standing["restoring"]:
                     lacking.append(Lacking(name, COPYING))
                 elif standing["placement"] < placement or standing["through"] < index or standing["missing"]:
-                    # Version 0.1.0 reports only the three fields above.
-                    state = STUCK if standing.get("nowhere") else COPYING
-                    # Before version 0.6.0, a full member reports that the chunks are nowhere.
-                    if standing.get("full", state == STUCK and not self._has_space(member)):
-                        state = FULL
-                    lacking.append(Lacking(name, state, standing.get("chunks"), standing.get("bytes")))
+                    state = FULL if standing["full"] else STUCK if standing["nowhere"] else COPYING
+                    lacking.append(Lacking(name, state, standing["chunks"], standing["bytes"]))
             except (PeerUnreachable, RequestFailed, RequestLost, KeyError, TypeError):
                 lacking.append(Lacking(name, DEAD if self.states().get(member) == "dead" else SILENT))
 
@@ -177,7 +170,7 @@ class Handover:
         return silent
 
     async def _standing_of(self, member: str) -> Any:
-        """Returns a member's `_standing`. Another member's answer is unchecked, and its keys depend on its version."""
+        """Returns a member's `_standing`. Another member's answer is unchecked."""
         if member == self._me:
             return self._standing()
         return await self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)

@@ -19,7 +19,7 @@ import msgpack
 import trio
 
 from raftmft.cluster.hello import Exchange, PeerRefused
-from raftmft.cluster.links import PeerLinks, RequestFailed, UnknownRequest
+from raftmft.cluster.links import PeerLinks, RequestFailed
 from raftmft.core.members.timeline import TIMELINE
 from raftmft.errors import MemberCloned, NotApplied, RaftmftError
 from raftmft.logs.lines import fields
@@ -71,7 +71,6 @@ _FORKED = (
     "the histories of member {} and this member have forked, as after hosts were reverted to snapshots. Both "
     f"keep their data; save the files of one side, and run raftmft recover on the other ({_GUIDE})"
 )
-_REGRESSED = "member {} has lost log entries that it had acknowledged; stop it and run raftmft join --replace there"
 
 
 class HistoryGuard:
@@ -100,8 +99,6 @@ class HistoryGuard:
         self._restart = restart
         self._is_other_host = is_other_host
         self._history = ReplicaHistory(replica, record, lambda: state.machine.settings.get(TIMELINE, b""))
-        self._checked: set[str] = set()
-        """The members whose latest link was opened with a check, which releases before 0.5.0 do not have."""
         self._nonces: defaultdict[str, deque[bytes]] = defaultdict(lambda: deque(maxlen=MAX_NONCES))
         self._problems: dict[str, str] = {}
         self._contradicting: set[str] = set()
@@ -125,20 +122,14 @@ class HistoryGuard:
         return any(self._problems.get(row.id) == _FORKED for row in self._roster.rows())
 
     # --- greetings ----------------------------------------------------------------------------------------------------
-    def begin_check(self, member: str) -> Callable[[Exchange | None], Awaitable[None]]:
+    def begin_check(self, member: str) -> Callable[[Exchange], Awaitable[None]]:
         """See hello.HistoryCheck."""
-        if member in self._checked and member in self._links.connected():
+        if member in self._links.connected():
             self._history.observe(member)
         # Read the sighting before the peer makes its account: a later one could be ahead of an honest account.
         return partial(self._check, member, self._record.sightings.get(member))
 
-    async def _check(self, member: str, seen: Sighting | None, exchange: Exchange | None) -> None:
-        if exchange is None:  # the member runs a release before 0.5.0
-            if member in self._contradicting:
-                raise PeerRefused(self._report(member, _FORKED))
-            self._ensure_intact()
-            self._checked.discard(member)
-            return
+    async def _check(self, member: str, seen: Sighting | None, exchange: Exchange) -> None:
         nonce = secrets.token_bytes(ID_BYTES)
         self._nonces[member].append(nonce)
         account = decode_account(await exchange(self._history.account(nonce)))
@@ -155,7 +146,6 @@ class HistoryGuard:
         if latest is not None and latest.run not in (account.runs[-1], seen_run):
             raise PeerRefused(self._refuse(member, GreetingAction.RETRY))  # another process has connected meanwhile
         self._history.accept(member, account.runs[-1])
-        self._checked.add(member)
         self._problems.pop(member, None)
         self._save_sighting(member)
 
@@ -163,11 +153,9 @@ class HistoryGuard:
         """Returns a finding if the member's existing link belongs to another process, or may."""
         try:
             is_same = await self._links.request(member, GREETED, {"nonce": account.nonce}, timeout_s=self.ask_limit_s)
-        except RaftmftError as error:
-            if isinstance(error, UnknownRequest):
-                return Finding.CLONE  # the linked process runs an earlier release
-            is_same_run = member in self._checked and self._record.sightings[member].run == account.runs[-1]
-            return Finding.UNDECIDED if member in self._links.connected() and not is_same_run else None
+        except RaftmftError:
+            is_other_run = member in self._links.connected() and self._record.sightings[member].run != account.runs[-1]
+            return Finding.UNDECIDED if is_other_run else None
         return None if is_same else Finding.CLONE
 
     async def _has_greeted(self, member: str, args: dict[str, Any]) -> bool:
@@ -217,14 +205,13 @@ class HistoryGuard:
         """Reports this member's position. Closes a link whose greeting ended just before this member was isolated."""
         if self._record.standing is not HistoryStanding.INTACT:
             self._links.cut_off(member)
-        elif member in self._checked:
+        else:
             self._links.send(member, POSITION, msgpack.packb(self._history.position()))
 
     def link_down(self, member: str) -> None:
         """Saves the member's last known position."""
-        if member in self._checked:
-            self._history.observe(member)
-            self._save_sighting(member)
+        self._history.observe(member)
+        self._save_sighting(member)
 
     def contradicted(self, member: str) -> None:
         """Refuses a leader that has contradicted a committed entry, for as long as this process runs."""
@@ -232,8 +219,7 @@ class HistoryGuard:
         self._refuse(member, GreetingAction.REPORT_FORK)
 
     def _reported(self, member: str, body: bytes) -> None:
-        if member in self._checked:
-            self._history.advance(member, decode_position(unpack(body)))
+        self._history.advance(member, decode_position(unpack(body)))
 
     # --- requests to rejoin -------------------------------------------------------------------------------------------
     async def ensure_stopped(self, member: str) -> None:
@@ -245,8 +231,8 @@ class HistoryGuard:
                 is_running = await self._links.request(
                     leader, IS_RUNNING, {"member": member}, timeout_s=2 * self.ask_limit_s
                 )
-            except RaftmftError as error:
-                is_running = False if isinstance(error, UnknownRequest) else None
+            except RaftmftError:
+                is_running = None
         if is_running:
             raise RaftmftError(STILL_RUNNING)
         if is_running is None:
@@ -307,7 +293,7 @@ class HistoryGuard:
                 await beat(LOOK_EVERY_S)
                 if (position := self._history.position()) != reported:
                     reported = position
-                    for member in self._checked:
+                    for member in self._links.connected():
                         self._links.send(member, POSITION, msgpack.packb(position))
                 self._find_regressions()
                 note_run()
@@ -323,12 +309,6 @@ class HistoryGuard:
             member: one.regressions for member, one in progress.items() if one.regressions >= MIN_REGRESSIONS
         }
         for member, count in before.items():
-            if member not in self._regressions:
-                if self._problems.get(member) == _REGRESSED:
-                    del self._problems[member]
-            elif self._regressions[member] > count:
-                if member in self._checked:  # the next greeting makes it rejoin
-                    self._history.advance(member, LogPosition(self._engine.term(), progress[member].match))
-                    self._links.cut_off(member)
-                else:
-                    self._report(member, _REGRESSED)
+            if self._regressions.get(member, 0) > count:  # the next greeting makes it rejoin
+                self._history.advance(member, LogPosition(self._engine.term(), progress[member].match))
+                self._links.cut_off(member)

@@ -112,7 +112,7 @@ class LaggingCopies:
 
     def _loop_lag_s(self, member: str) -> float:
         loads = map(self._gossip.load_of, (self._me, member))
-        return sum(load.activity.lag_ms for load in loads if load and load.activity) / 1000
+        return sum(load.activity.lag_ms for load in loads if load) / 1000
 
     def _update_line_map(self) -> None:
         meter = self._meter

@@ -65,8 +65,8 @@ class PartitionMonitor:
         reports = {row.id: self._report_of(row.id) for row in self._view.members()}
         self._sample([member for member in reports if member != self._me])
         self._adopt(self._excluded(reports))
-        for member, report in reports.items():
-            if report is None or not self._hears(member):  # earlier versions would log a probe as a stranger
+        for member in reports:
+            if not self._hears(member):
                 self._probe_due_at.pop(member, None)
                 self._blocked.discard(member)
             elif member not in self._probing and trio.current_time() >= self._probe_due_at.get(member, 0.0):
@@ -112,14 +112,11 @@ class PartitionMonitor:
         leader = view.leader()
         has_partition = bool(view.excluded) or any(report.unreachable for report in reports.values() if report)
         if leader == self._me and has_partition:
-            excluded = self._chooser.excluded(self._model(), view.excluded, leader, trio.current_time())
-            # An earlier version would ignore its exclusion, and keep accepting clients.
-            all_would_comply = all(reports.get(member) is not None for member in excluded - view.excluded)
-            return excluded if all_would_comply else view.excluded
+            return self._chooser.excluded(self._model(), view.excluded, leader, trio.current_time())
         self._chooser = SideChooser()
         if leader is None or leader == self._me or (load := self._gossip.load_of(leader)) is None:
             return view.excluded
-        tags = load.reach.excluded if load.reach else ()
+        tags = load.reach.excluded
         return frozenset(member for member in reports if tags and member_tag(member) in tags)
 
     def _model(self) -> ClusterModel:

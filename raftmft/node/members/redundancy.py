@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from raftmft.cluster.links import PeerLinks, RequestFailed
+from raftmft.cluster.links import PeerLinks
 from raftmft.coordination.health import MemberCondition
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
@@ -17,7 +17,7 @@ from raftmft.text.display import counted
 RELAYS = "door.relays"
 ANSWER_LIMIT_S = 2.0
 ITS_ANSWER = "its answer"
-"""The item of `waiting_for` for an unresponsive member. The CLI of any version reads it, so it cannot be reworded."""
+"""The item of `waiting_for` for an unresponsive member. Other versions read it, so it cannot be reworded."""
 
 
 def why_needed(facts: StatusFacts, member: str) -> str:
@@ -54,8 +54,6 @@ class RedundancyCheck:
                 relays = await self._links.request(member.id, RELAYS, timeout_s=ANSWER_LIMIT_S)
             if relays:
                 waiting.append(counted(relays, "relayed connection"))
-        except RequestFailed:
-            pass  # version 0.1.0 does not support this request
         except RaftmftError:
             if facts.states.get(member.id) != "dead":
                 waiting.append(ITS_ANSWER)

@@ -132,7 +132,7 @@ def _document(facts: StatusFacts) -> dict[str, Any]:
         "zones": _zones(model),
         "live_bytes": sum(load.live_mib for load in loads) << 20,
         "reclaimable_bytes": sum(load.reclaimable_mib for load in loads) << 20,
-        "room_bytes": files_bytes([_room_bytes(load) for load in loads], min(model.copies, len(loads))),
+        "room_bytes": files_bytes([load.room_mib << 20 for load in loads], min(model.copies, len(loads))),
         "to_copy": _to_copy(facts, loads),
         "members": [
             _member(facts, m) | _health(facts, m) | _distance(facts, m) | serving[m.id] | scored[m.id]
@@ -328,11 +328,6 @@ def _rounded(seconds: float | None, digits: int) -> float | None:
     return None if seconds is None else round(float(seconds), digits)
 
 
-def _room_bytes(load: LoadReport) -> int:
-    """Returns the bytes available for content. Version 0.1.0 reports only the free space."""
-    return load.room_mib << 20 if load.disk_mib else load.disk_free
-
-
 def _disk(facts: StatusFacts, member: MemberRow) -> DiskStatus:
     return DiskStatus(facts.load_of(member).disk)
 
@@ -348,7 +343,7 @@ def _slow_line_reasons(facts: StatusFacts) -> list[str]:
     rates = {
         m.zone: reach.zone_line_bytes_per_s
         for m in facts.members
-        if facts.is_reporting(m) and (reach := facts.load_of(m).reach) and reach.zone_line_bytes_per_s
+        if facts.is_reporting(m) and (reach := facts.load_of(m).reach).zone_line_bytes_per_s
     }
     reasons = []
     for zone, rate in sorted(rates.items()):
@@ -437,7 +432,7 @@ def _member(facts: StatusFacts, member: MemberRow) -> dict[str, object]:
         "is_wrapped": load.is_wrapped if is_reporting else None,
         "disk": DiskStatus(load.disk).name.lower() if is_reporting else "unknown",
         "disk_size_bytes": load.disk_mib << 20,
-        "room_bytes": _room_bytes(load),
+        "room_bytes": load.room_mib << 20,
         "live_bytes": load.live_mib << 20,
         "reclaimable_bytes": load.reclaimable_mib << 20,
         "missing_chunks": load.missing_chunks,

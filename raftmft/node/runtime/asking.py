@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.links import PeerLinks, UnknownRequest
+from raftmft.cluster.links import PeerLinks
 from raftmft.errors import RaftmftError
 from raftmft.node.runtime.tasks import contain
 from raftmft.wire.frames import NONSENSE
@@ -30,17 +30,13 @@ def contained(answer: Answer) -> Answer:
 
 
 class MemberRequest:
-    """A request on the control links, which `answer(member, args)` handles on this member.
+    """A request on the control links, which `answer(member, args)` handles on this member."""
 
-    `needs_upgrade` is the error for a member whose version does not know the request.
-    """
-
-    def __init__(self, me: str, links: PeerLinks, operation: str, answer: Answer, needs_upgrade: str = "") -> None:
+    def __init__(self, me: str, links: PeerLinks, operation: str, answer: Answer) -> None:
         self._me = me
         self._links = links
         self._operation = operation
         self._answer = answer
-        self._needs_upgrade = needs_upgrade
         links.handle(operation, answer)
 
     async def ask(self, member: str, args: dict[str, Any], limit_s: float) -> Any:
@@ -54,8 +50,6 @@ class MemberRequest:
                 if member == self._me
                 else self._links.request(member, self._operation, args, timeout_s=limit_s)
             )
-        except UnknownRequest:
-            return self._needs_upgrade
         except RaftmftError as error:
             return str(error).removeprefix(f"{member}: ").replace(f"{member} ", "the member ", 1)
 

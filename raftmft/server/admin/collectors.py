@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 
-from raftmft.coordination.swim import ActivityReport, LoadReport
+from raftmft.coordination.swim import LoadReport
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.protocols import AS2, FTPS, HTTPS
 from raftmft.node.api.attention import count_of
@@ -36,7 +36,7 @@ def _of_cluster(node: Components) -> dict[str, float]:
     status = status_of(node)
     files, size = machine.namespace.all_chunk_totals()
     load = LoadReport(**facts.loads[node.seed.me])
-    activity = load.activity or ActivityReport()
+    activity = load.activity
     name = next((m.name for m in facts.members if m.id == node.seed.me), "")
     health = node.view.health(node.me)
     return {

@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftmft.cli.server import pre_stop, stateful_set
-from raftmft.coordination.swim import LoadReport
+from raftmft.coordination.swim import LoadReport, ShareStatus
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.node.host.settings import FILE_NAME, Settings, render
@@ -29,7 +29,11 @@ pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 60
 STEP_S = 20
-LOADS = {"stopping": {"mode": "draining"}, "starting": {"has_quorum": False}, "fetching": {"missing_chunks": 5}}
+LOADS = {
+    "stopping": {"mode": "draining"},
+    "starting": {"has_quorum": False},
+    "fetching": {"missing_chunks": 5, "share": ShareStatus.UNCHECKED},
+}
 
 
 class Pod:

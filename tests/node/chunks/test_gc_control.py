@@ -2,11 +2,11 @@
 
 from unittest.mock import Mock
 
-from raftmft.cluster.links import RequestFailed, UnknownRequest
-from raftmft.node.chunks.gc_control import NEEDS_UPGRADE, STATUS, GcControl
+from raftmft.cluster.links import RequestFailed
+from raftmft.node.chunks.gc_control import STATUS, GcControl
 from tests.support.node.fake_links import FakeLinks
 
 
-async def test_an_older_member_is_reported_as_needing_an_upgrade():
-    links = FakeLinks({"b": UnknownRequest("b: this member knows no request 'gc.control'"), "c": RequestFailed("busy")})
-    assert await GcControl("a", links, Mock(), Mock(), Mock()).ask(STATUS, "bc") == {"b": NEEDS_UPGRADE, "c": "busy"}
+async def test_a_member_that_fails_is_reported_with_its_error():
+    links = FakeLinks({"b": RequestFailed("b: busy")})
+    assert await GcControl("a", links, Mock(), Mock(), Mock()).ask(STATUS, "b") == {"b": "busy"}

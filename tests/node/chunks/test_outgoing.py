@@ -51,7 +51,7 @@ class Sender:
         await wait_all_tasks_blocked()
 
 
-@pytest.mark.parametrize("ending", ["stored", "older version", "member down", "worker gone"])
+@pytest.mark.parametrize("ending", ["stored", "no data connection", "member down", "worker gone"])
 async def test_a_held_chunk_is_released_after_its_last_copy(ending: str, mock_clock: Any) -> None:
     one = Sender()
     async with trio.open_nursery() as nursery:
@@ -70,6 +70,6 @@ async def test_a_held_chunk_is_released_after_its_last_copy(ending: str, mock_cl
         else:
             await (one.report([(1, "c", "")]) if ending == "stored" else one.report(failures=[(1, "no connection")]))
         assert one.told[2:] == [ReleaseChunk(7)] and not one.copies.in_flight_bytes
-        assert one.sent_by_node == ([("c", b"data")] if ending == "older version" else [])
+        assert one.sent_by_node == ([("c", b"data")] if ending == "no data connection" else [])
         assert one.replicator.owed == (ending in ("member down", "worker gone"))
         nursery.cancel_scope.cancel()

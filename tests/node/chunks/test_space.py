@@ -110,7 +110,7 @@ def test_the_cluster_has_as_much_space_as_its_members_together(monkeypatch: pyte
     loads = {
         "a": LoadReport(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=4 << 10),
         "b": LoadReport(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=2 << 10),
-        "old": LoadReport(disk_free=3 * GIB),
+        "c": LoadReport(disk_free=3 * GIB, disk_mib=3 << 10, room_mib=3 << 10),
     }
     disk = Told(monkeypatch)
     disk._load_of = loads.get

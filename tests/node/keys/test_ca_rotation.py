@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -210,25 +210,6 @@ async def test_removing_the_last_awaited_member_completes_a_rotation(tmp_path: P
     await world.epoch.value(c.MemberRemove("b"))
     await a.step()
     assert not a.machine.authorities.trusts_former()
-
-
-async def test_a_certificate_that_expired_during_a_rotation_is_renewed_without_sending_secrets(tmp_path: Path) -> None:
-    world, a, b = await cluster(tmp_path, age_of_b=timedelta(days=100))
-    await a.rotate(0, "")
-    await a.step()
-    assert connects(b, a)
-    old = world.issued["b"]
-    key = certs.public_key_of(certs.make_key())
-    at = now_ms()
-    answer = await world.admitting().renew(
-        asdict(
-            joining.RenewRequest(
-                "b", old.certificate, key, at, certs.sign(old.key, joining.statement(CLUSTER, "b", key, at))
-            )
-        )
-    )
-    assert answer.cluster_key == answer.sealed_ca_key == answer.sealed_host_key == b""
-    assert certs.fingerprint_of_pem(answer.certificate) in world.listed()
 
 
 def test_a_token_of_the_new_ca_does_not_accept_a_certificate_of_the_old_one() -> None:

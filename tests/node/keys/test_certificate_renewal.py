@@ -1,4 +1,4 @@
-"""A member renews its certificate by itself while it serves. Older versions can use the join listener."""
+"""A member renews its certificate by itself while it serves."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from raftmft.cluster import certificates as certs
 from raftmft.cluster.succession import chain_of, objection
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
-from raftmft.wire import joining
-from tests.support.node.renewal_world import CLUSTER, NOW, World, now_ms
+from tests.support.node.renewal_world import CLUSTER, NOW, World
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 pytestmark = pytest.mark.slow
@@ -62,40 +61,6 @@ async def test_a_commit_that_fails_leaves_the_old_pair_in_use(tmp_path: Path, mo
     with pytest.raises(RaftmftError):
         await world.renewal().renew()
     assert certs.load_member(world.files["b"]) == world.issued["b"]
-
-
-@pytest.mark.parametrize("how", ["revoked", "removed", "another key", "unlisted", "another member"])
-async def test_a_renewal_needs_the_listed_certificate_and_key_of_the_member(tmp_path: Path, how: str) -> None:
-    world = World(tmp_path, timedelta(days=100))
-    await world.make()
-    old = world.issued["b"]
-    name = "b"
-    if how == "revoked":
-        await world.epoch.value(c.CertRevoke(old.fingerprint))
-    elif how == "removed":
-        await world.epoch.value(c.MemberRemove("b"))
-    elif how == "another key":
-        old = certs.IssuedCertificate(old.certificate, certs.make_key())
-    elif how == "unlisted":
-        old = certs.issue_member(world.authority, "b", now=NOW - timedelta(days=100))
-    else:
-        name = "a"
-    admitting = world.admitting()
-    public_key = certs.public_key_of(certs.make_key())
-    at = now_ms()
-    said = joining.statement(CLUSTER, name, public_key, at)
-    before = world.state.machine.certificates.listed()
-    with pytest.raises(RaftmftError, match="not signed|revoked or retired"):
-        await admitting.renew(
-            {
-                "member": name,
-                "certificate": old.certificate,
-                "public_key": public_key,
-                "clock_ms": at,
-                "signature": certs.sign(old.key, said),
-            }
-        )
-    assert world.state.machine.certificates.listed() == before
 
 
 async def test_a_periodic_check_during_a_renewal_does_not_retire_the_new_certificate(tmp_path: Path) -> None:

@@ -75,12 +75,9 @@ class Process(Node):
 
 
 @asynccontextmanager
-async def linked(folder: Path, earlier_release: str = "") -> AsyncIterator[tuple[Process, Process]]:
+async def linked(folder: Path) -> AsyncIterator[tuple[Process, Process]]:
     cluster = Cluster(folder)
     a, b = cluster.nodes["a"], cluster.nodes["b"] = Process(cluster, "a"), Process(cluster, "b")
-    if earlier_release:
-        cluster.nodes[earlier_release].me.check_history = None
-        del cluster.nodes[earlier_release].links._handlers[GREETED]
     async with trio.open_nursery() as nursery:
         await nursery.start(a.run)
         await nursery.start(b.run)
@@ -89,21 +86,13 @@ async def linked(folder: Path, earlier_release: str = "") -> AsyncIterator[tuple
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("earlier_release", ["", "b"])
-async def test_a_clone_with_the_same_memory_is_refused(tmp_path: Path, earlier_release: str) -> None:
-    async with linked(tmp_path, earlier_release) as (a, b):
+async def test_a_clone_with_the_same_memory_is_refused(tmp_path: Path) -> None:
+    async with linked(tmp_path) as (a, b):
         with pytest.raises(PeerRefused, match="is a clone"):
             await b.copy().greet(a)
         with pytest.raises(RaftmftError, match=history_guard.STILL_RUNNING):
             await a.guard.ensure_stopped("b")
         assert a.events == [("up", "b")] and not a.guard.problems() and b.record.standing is HistoryStanding.INTACT
-
-
-async def test_a_leader_of_an_earlier_release_does_not_keep_a_member_from_rejoining(tmp_path: Path) -> None:
-    async with linked(tmp_path) as (a, b):
-        a.replica.engine.leader = lambda: "b"
-        del b.links._handlers[history_guard.IS_RUNNING]
-        await a.guard.ensure_stopped("c")
 
 
 async def test_a_process_may_replace_its_own_link(tmp_path: Path) -> None:
@@ -129,7 +118,7 @@ async def test_a_half_open_link_only_delays_a_restarted_member(tmp_path: Path) -
 
 @pytest.mark.parametrize("message", [AppendEntries(2, 2, 2, 2, []), AppendEntries(2, 2, 1, 0, [(b"\x01", 2, 2)])])
 async def test_a_leader_that_contradicts_a_commit_is_disconnected(tmp_path: Path, message: AppendEntries) -> None:
-    async with linked(tmp_path, "b") as (a, b):
+    async with linked(tmp_path) as (a, b):
         a.replica.engine.set_applied(2)
         driver = RaftDriver(a.replica, lambda *_: True)
         driver.on_contradicted = a.guard.contradicted
@@ -140,9 +129,8 @@ async def test_a_leader_that_contradicts_a_commit_is_disconnected(tmp_path: Path
             await b.greet(a)
 
 
-@pytest.mark.parametrize(("earlier_release", "advice"), [("b", "join --replace"), ("", "rejoins automatically")])
-async def test_a_leader_notices_lost_acknowledgments(tmp_path: Path, earlier_release: str, advice: str) -> None:
-    async with linked(tmp_path, earlier_release) as (a, _):
+async def test_a_leader_notices_lost_acknowledgments(tmp_path: Path) -> None:
+    async with linked(tmp_path) as (a, _):
         progress = a.replica.engine.progress["b"] = FollowerProgress(1)
         for is_late in (True, True, False, False):
             assert not a.guard.problems() and a.links.connected()
@@ -154,7 +142,7 @@ async def test_a_leader_notices_lost_acknowledgments(tmp_path: Path, earlier_rel
                 progress.acknowledged(9)
             a.guard._find_regressions()
         await until(a.guard.problems)
-        assert advice in a.guard.problems()[0]
+        assert "rejoins automatically" in a.guard.problems()[0]
 
 
 def test_uncommitted_entries_of_one_term_must_be_equal() -> None:

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.coordination.swim import LoadReport
+from raftmft.coordination.swim import LoadReport, WorkReport
 from raftmft.core import levels
 from raftmft.core.commands import Envelope, ExpireMember, Login, MemberBoot, NoOp
 from raftmft.core.identity.credentials.commands import TotpTry
@@ -119,7 +119,7 @@ async def test_a_node_is_not_ready_between_two_epochs() -> None:
         _is_joined=lambda: True,
         distance_monitor=LoadReport(),
         settings=SimpleNamespace(https_port=0, wrap_secret=""),
-        health_monitor=SimpleNamespace(work=None),
+        health_monitor=SimpleNamespace(work=WorkReport()),
         reserve=LoadReport(),
         assurance=SimpleNamespace(share=LoadReport().share, reach=lambda: None, why_unfit=lambda: None),
         partition_monitor=LoadReport(),

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from raftmft.cli.cluster.status import status as status_command
 from raftmft.cli.common.client import Client
-from raftmft.coordination.swim import ActivityReport
+from raftmft.coordination.swim import ActivityReport, ShareStatus
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.status import describe
 from tests.support.node.member_facts import ALIVE, FACTS
@@ -121,7 +121,7 @@ def test_the_command_prints_no_figures_of_a_dead_member(monkeypatch) -> None:
 
 
 def test_under_replicated_chunks_degrade_the_cluster() -> None:
-    document = status(loads={**FACTS.loads, "id1": {"missing_chunks": 7}})
+    document = status(loads={**FACTS.loads, "id1": {"missing_chunks": 7, "share": ShareStatus.UNCHECKED}})
     assert document["verdict"] == "degraded" and document["under_replicated"] == 7
     assert document["can_lose"] == {"members": 1, "disks": 1}
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftmft.coordination.health import MemberCondition, MemberHealth
-from raftmft.coordination.swim import CopyLag, DiskStatus, ShareStatus
+from raftmft.coordination.swim import CopyLag, DiskStatus, Reach, ShareStatus, member_tag
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.commit_watch import CommitWatch
 from raftmft.node.members.facts import StatusFacts
@@ -31,12 +31,13 @@ def facts(members: str, **changes: Any) -> StatusFacts:
         )
         for name, word in words.items()
     ]
+    cut = tuple(member_tag(name) for name, word in words.items() if word == "cut")
     loads = {
         name: {
             "has_quorum": True,
             "share": ShareStatus.__members__.get(word.upper(), ShareStatus.COMPLETE),
             "disk": DiskStatus.FULL if word == "full" else DiskStatus.FINE,
-            "has_broken_link": word == "cut",
+            "reach": Reach(cut if word == "cut" else (), is_short=word == "short"),
         }
         for name, word in words.items()
     }

@@ -129,7 +129,6 @@ class World:
                 CLUSTER,
                 files,
                 {
-                    joining.RENEW: admitting.renew,
                     joining.RETURN: lambda table: admitting.take_back(table, AsyncMock()),
                 },
                 lambda: KEY,
