@@ -61,7 +61,6 @@ export function SecondFactor({ me, onChanged, change }) {
   const [isRenewing, setRenewing] = useState(false);
   const [codes, setCodes] = useState();
   const { error, isBusy, attempt } = useAttempt();
-  const hasRecovery = Number.isInteger(me.recovery_codes);
   async function createCodes() {
     try {
       const created = await change("POST", "/api/account/recovery-codes");
@@ -75,7 +74,7 @@ export function SecondFactor({ me, onChanged, change }) {
     await change("PUT", FACTOR, { secret: seed.secret, code });
     setSeed();
     toast("Your second factor is on.");
-    await (hasRecovery ? attempt(createCodes)() : onChanged());
+    await attempt(createCodes)();
   }
   async function remove() {
     await change("DELETE", FACTOR);
@@ -90,7 +89,7 @@ export function SecondFactor({ me, onChanged, change }) {
       <button class="danger" onClick=${() => setRemoving(true)}>Turn off</button>`}`;
   return html`
     <${Section} title="Second factor" about=${aboutSecondFactor(me)} buttons=${buttons}>${errorNotice(error)}<//>
-    ${me.has_second_factor && hasRecovery && html`
+    ${me.has_second_factor && html`
       <${Section} title="Recovery codes" about=${aboutRecoveryCodes(me)} buttons=${me.has_self_service && html`
         <button onClick=${() => setRenewing(true)}>Create new codes</button>`} />`}
     ${isRenewing && html`
