@@ -64,8 +64,9 @@ async def test_a_paused_cluster_mails_no_invitation(site: Site) -> None:
 
 
 async def test_a_user_who_could_not_sign_in_afterwards_is_refused_with_the_next_step(site: Site) -> None:
+    site.change("add", "group", "web", protocols="https")
     for fields, advice in (
-        ({"protocols": "sftp"}, "--protocols"),
+        ({"protocols": "sftp", "groups": ["web"]}, "user show --effective"),
         ({"expires": "2020-01-01T00:00:00Z"}, "--expires"),
         ({"enabled": False}, "user enable"),
         ({"directory": "corp"}, "LDAP directory corp"),

@@ -122,7 +122,7 @@ async def test_refusals_are_aggregated_and_bounded_and_survive_a_lost_quorum() -
     assert len(counts) == logins.MAX_REFUSALS_A_SECOND + 1 and sum(counts.values()) == 1500
 
 
-async def test_a_flood_of_wrong_passwords_delays_another_address_by_one_hash(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_flood_of_wrong_passwords_delays_another_address_by_one_check(monkeypatch: pytest.MonkeyPatch) -> None:
     async def slow(_: Any, stored: str, password: str, **__: Any) -> bool:
         hashed.append(password)
         await release.wait()
@@ -153,7 +153,8 @@ async def test_a_flood_of_wrong_passwords_delays_another_address_by_one_hash(mon
         await trio.testing.wait_all_tasks_blocked()
         assert list(results.values()) == [Overloaded] * 12 and not service.refused_count
         release.set()
-    assert hashed[:3] == ["guess 0", "guess 1", "right"] and "has left" not in hashed
+    # The check of a wrong password ends with its fingerprint, which also covers the one-time code.
+    assert hashed[:5] == ["guess 0", ("guess 0", ""), "guess 1", ("guess 1", ""), "right"] and "has left" not in hashed
     assert results["192.0.2.1:1"] is None and service.refused_count == 9
 
 

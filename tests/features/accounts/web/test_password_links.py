@@ -48,7 +48,9 @@ async def reset_token(site: Site) -> str:
     return site.mailed_token()
 
 
-async def redeem(site: Site, token: str, password: str = "new", code: str = "", address: str = ADDRESS) -> Any:
+async def redeem(
+    site: Site, token: str, password: str = "a new password", code: str = "", address: str = ADDRESS
+) -> Any:
     return await site.ask(m.RedeemPasswordLink(token, address, password, code))
 
 
@@ -58,6 +60,7 @@ def has_old_password(site: Site) -> bool:
 
 async def test_a_link_survives_visits_and_refused_passwords_and_then_works_once(site: Site) -> None:
     site.ok(c.ConfigSet("password.min_length", "3"))
+    site.ok(c.ConfigSet("password.min_chosen_length", "3"))
     site.change("set", "user", "ann", must_change_password=True)
     await site.invite()
     token = site.mailed_token()
@@ -69,8 +72,12 @@ async def test_a_link_survives_visits_and_refused_passwords_and_then_works_once(
     assert await redeem(site, token[:-1]) == "not_found" and site.machine.applied == before
 
     assert await redeem(site, token) == m.PasswordChosen("", {})
-    assert (await site.ask(SignInByPassword("ann", ADDRESS, "new", "", None))).startswith("raftmft-")
-    assert await redeem(site, token, "again") == await site.ask(m.ShowPasswordLink(token, ADDRESS)) == "not_found"
+    assert (await site.ask(SignInByPassword("ann", ADDRESS, "a new password", "", None))).startswith("raftmft-")
+    assert (
+        await redeem(site, token, "another password")
+        == await site.ask(m.ShowPasswordLink(token, ADDRESS))
+        == "not_found"
+    )
     assert [site.letter(message).subject for message in site.waiting()] == ["Your password for Acme was changed"]
     assert token not in repr(site.machine.audit.query())
 
@@ -83,8 +90,8 @@ async def test_only_one_of_two_simultaneous_uses_of_a_link_succeeds(site: Site) 
         replies[password] = await redeem(site, token, password)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(use, "one")
-        nursery.start_soon(use, "two")
+        nursery.start_soon(use, "first password")
+        nursery.start_soon(use, "second password")
     (winner,) = [password for password, reply in replies.items() if reply != "not_found"]
     assert sum(isinstance(command, c.PasswordTokenRedeem) for command in site.commands) == 2
     assert verify(site.machine.users.get("ann").password_hash, winner)

@@ -104,7 +104,11 @@ async def test_every_refusal_looks_alike_and_only_the_audit_log_has_the_reason(t
     node = Node(tmp_path)
     node.ok(c.ConfigSet("guess.ban_after", "0"))
     node.set("ann", must_change_password=True, protocols="sftp")
-    answers = {await node.sign_in(password="wrong"), await node.sign_in("nobody"), await node.sign_in(new="chosen")}
+    answers = {
+        await node.sign_in(password="wrong"),
+        await node.sign_in("nobody"),
+        await node.sign_in(new="a chosen password"),
+    }
     node.set("ann", protocols="https")
     seed = (await node.logins.codes.enable("ann", None, ""))["secret"]
     answers |= {
@@ -124,9 +128,9 @@ async def test_every_refusal_looks_alike_and_only_the_audit_log_has_the_reason(t
     now = code(seed)
     assert (await node.sign_in(code=now))[0] == "must_change_password"
     assert not node.machine._db.execute("SELECT * FROM user_sign_ins").fetchall()
-    cookie = await node.sign_in(code=now, new="chosen")
+    cookie = await node.sign_in(code=now, new="a chosen password")
     assert await node.user_of(cookie) == "ann" and await node.user_of(cookie[:-2] + "!!") is None
-    assert await node.sign_in(password="chosen", code=now) in answers
+    assert await node.sign_in(password="a chosen password", code=now) in answers
     assert cookie.rpartition("raftmft-")[2][-40:] not in repr(list(node.machine._db.iterdump()))
 
 
@@ -134,8 +138,8 @@ async def test_wrong_passwords_get_the_address_banned(tmp_path: Path, nursery: t
     node = Node(tmp_path)
     node.ok(c.ConfigSet("guess.ban_after", "2"))
     nursery.start_soon(node.logins.run)
-    for _ in range(2):
-        await node.sign_in(password="wrong")
+    for password in ("wrong", "also wrong"):
+        await node.sign_in(password=password)
     while not list(node.machine.bans.active()):
         await trio.sleep(0.01)
     assert await node.sign_in() == ("permission", "this address is banned")
@@ -197,7 +201,7 @@ async def test_all_spellings_of_an_address_count_together_whether_or_not_it_is_k
     node.ok(c.ConfigSet("guess.ban_after", "100"))
     node.set("ann", email="ann@x.example")
     for typed in ("ann", "ann@x.example", "ANN@x.example", "nobody@x.example", "Nobody@X.example"):
-        await node.sign_in(typed, "wrong")
+        await node.sign_in(typed, f"a guess for {typed}")
     await node.logins.failed._unreported.finish()
     assert [row[1:3] for row in node.machine.brute_force.attempts(9)] == [("ann", 3), ("nobody@x.example", 2)]
 
@@ -322,13 +326,15 @@ async def test_totp_enrollment_needs_the_password_and_follows_a_required_passwor
     assert await node.sign_in() == await enroll(node, secret) == refused
     node.set("ann", protocols="https", must_change_password=True)
     assert (await enroll(node, secret))[0] == "must_change_password"
-    assert (await node.sign_in(new="chosen"))[0] == m.MUST_ENROLL
+    assert (await node.sign_in(new="a chosen password"))[0] == m.MUST_ENROLL
     assert await enroll(node, secret, "wrong") == refused
-    assert (await enroll(node, secret, "chosen", 5))[0] == m.WRONG_CODE
-    enrolled = await enroll(node, secret, "chosen")
+    assert (await enroll(node, secret, "a chosen password", 5))[0] == m.WRONG_CODE
+    enrolled = await enroll(node, secret, "a chosen password")
     assert await node.user_of(enrolled.cookie) == "ann" and len(set(enrolled.recovery_codes)) == 10
-    assert await enroll(node, other, "chosen") == refused
-    assert (await enroll(node, secret, "chosen", 1)).recovery_codes == [], "a repetition after a lost reply signs in"
+    assert await enroll(node, other, "a chosen password") == refused
+    assert (await enroll(node, secret, "a chosen password", 1)).recovery_codes == [], (
+        "a repetition after a lost reply signs in"
+    )
     dump = repr(list(node.machine._db.iterdump()))
     assert not any(one in dump or one.replace("-", "") in dump for one in enrolled.recovery_codes)
 
@@ -343,7 +349,7 @@ async def test_other_logins_of_a_member_who_must_enroll_are_refused_without_coun
     credential = node.machine.users.get("ann").credential
     basic = c.ProtocolLogin("id-n1", 1, "ann", ADDRESS, "password", credential, protocol="https")
     for login in (
-        node.logins.password("ann", "right", ADDRESS, "chosen"),
+        node.logins.password("ann", "right", ADDRESS, "a chosen password"),
         node.logins.protocol_login(basic),
         node.logins.login("ann", ADDRESS, "password", credential, code=""),
     ):
