@@ -44,7 +44,6 @@ DESTINATIONS = {
     "features/mail": ["mail server", "OAuth"],
     "features/pulls": ["pull jobs"],
     "features/rules": ["destinations", "scanners"],
-    "features/share_links": ["mail server"],
     "node/auth": ["LDAP", "OpenID Connect"],
     "protocols/ftp": ["active mode"],
     "repository": ["backup targets"],
