@@ -6,7 +6,6 @@ from raftmft.core import commands as c
 from raftmft.core.as2.commands import Proof
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.outcome import Code
-from tests.support.core.replay import AtLevel
 from tests.support.core.rules_world import Ruled
 
 pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
@@ -135,13 +134,14 @@ def test_a_record_does_not_expire_before_its_event_ends(r):
     assert not store.exist() and not store.receipts(first)
 
 
-class Upgraded(AtLevel, Ruled):
-    pass
+class AtLevel14(Ruled):
+    def rise(self):
+        super().rise(RELEASE_0_5)
 
 
 @pytest.mark.parametrize(("attempts", "outcome"), [(1, "refused"), (2, "unknown")])
 def test_a_refusal_at_level_14_still_counts(tmp_path, attempts, outcome):
-    r = Upgraded(RELEASE_0_5, tmp_path / "state")
+    r = AtLevel14(tmp_path / "state")
     upload(r)
     for _ in range(attempts):
         number = r.ok(sending(r))["message"]

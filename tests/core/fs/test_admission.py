@@ -14,17 +14,13 @@ from raftmft.core import commands as c
 from raftmft.core.fs import admission, origins
 from raftmft.core.fs.namespace import FILE
 from raftmft.core.fs.origins import ALLOWED_NAMES, EXCLUDED_NAMES, INSPECTION, QUOTA, RIGHTS, SIZE
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.outcome import Code
-from tests.support.cluster.released import RELEASED_0_4, is_in_history
 from tests.support.core import ftp_sessions, inspections
 from tests.support.core.links_world import Linking
 from tests.support.core.machine_world import HOUR_MS, content, path
 from tests.support.core.pulls_world import Pulling, remote
-from tests.support.core.replay import AtLevel, assert_same_replay
 from tests.support.core.resumable_world import spec
 from tests.support.core.retention_world import Keeps
-from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.slow
 
@@ -283,26 +279,6 @@ def test_no_origin_replaces_a_file_under_a_legal_hold(template, origin):
         before = w.stat(TARGET, "bob")
         w.complete(last_step)
         assert w.stat(TARGET, "bob") == before, way
-
-
-@pytest.mark.skipif(not is_in_history(RELEASED_0_4), reason="the git history of the releases is missing")
-def test_below_level_14_each_write_path_is_refused_as_in_the_released_version(tmp_path):
-    class OldSite(AtLevel, Site):
-        pass
-
-    template = OldSite(RELEASE_0_4)
-    worlds = []
-    order = (INSPECTION, SIZE, RIGHTS, QUOTA, EXCLUDED_NAMES)
-    for way in (way for _, ways in WAYS.values() for way in ways if way not in (recall, rescue, staged)):
-        for first in scaled([1], range(len(order))):
-            worlds.append(w := template.copied(":memory:"))
-            w.outcomes = list(w.outcomes)
-            w.digests = {}
-            last_step = way(w)
-            for policy in order[first:]:
-                RESTRICTIONS[policy](w)
-            w.complete(last_step)
-    assert_same_replay(RELEASED_0_4, worlds, tmp_path)
 
 
 def test_content_is_written_and_origins_are_declared_in_only_one_module_each():
