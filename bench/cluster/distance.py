@@ -30,7 +30,7 @@ from typing import Any
 from bench.common.servers import Server, distant_cluster, server_of
 from bench.common.sftp import MIB, Sftp, write_new
 from raftmft.cli.common.client import Client
-from tests.support.cluster.released import LATEST, VERSIONS
+from tests.support.cluster.released import LATEST, LATEST_VERSION
 
 CASES = ("far-follower", "far-leader", "slow-follower", "slow-leader")
 WORKLOADS = ("small-uploads", "large-uploads", "downloads", "logins")
@@ -102,7 +102,7 @@ def measure(folder: Path, case: str, release: str, options: argparse.Namespace) 
             if not min(before := near[workload]):
                 raise SystemExit(f"{workload} failed while all members were near")
             yield {
-                "version": VERSIONS[release] if release else CHECKOUT,
+                "version": LATEST_VERSION if release else CHECKOUT,
                 "case": case,
                 "workload": workload,
                 "near_per_s": round(sum(before), 1),
@@ -124,7 +124,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="the workloads, in order; inline-uploads have 60 KB, and fill the Raft log",
     )
     parser.add_argument("--seconds", type=float, default=3, help="how long each rate is measured")
-    parser.add_argument("--no-release", action="store_true", help=f"omit version {VERSIONS[LATEST]}")
+    parser.add_argument("--no-release", action="store_true", help=f"omit version {LATEST_VERSION}")
     parser.add_argument(
         "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
     )

@@ -31,7 +31,7 @@ from bench.common.servers import distant_cluster
 from raftmft.cli.common.client import Client
 from tests.support.cluster.harness import Cluster
 from tests.support.cluster.lines import Lines
-from tests.support.cluster.released import LATEST, VERSIONS
+from tests.support.cluster.released import LATEST, LATEST_VERSION
 
 SMALL_BYTES = 4000
 MEDIUM_BYTES = 100_000
@@ -274,7 +274,7 @@ def run(options: argparse.Namespace) -> None:
             cluster.sftp(leader, "mkdir empty\n")
             for role in options.roles:
                 member = leader if role == "leader" else min(set(cluster.names) - {leader})
-                title = f"{VERSIONS[release]} {role}" if release else role
+                title = f"{LATEST_VERSION} {role}" if release else role
                 columns[title] = asyncio.run(measure(cluster, lines, member, options))
                 print(json.dumps({"column": title, **columns[title]}), flush=True)
             if cluster.leader() != leader:

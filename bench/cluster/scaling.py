@@ -48,7 +48,7 @@ from bench.common import cgroups, processes, servers
 from bench.common.sftp import MIB
 from raftmft import __version__
 from tests.support.cluster.harness import Cluster, wait_for
-from tests.support.cluster.released import LATEST, VERSIONS
+from tests.support.cluster.released import LATEST, LATEST_VERSION
 
 WORKLOADS = [
     Workload("small uploads", 72, 4096, is_upload=True),
@@ -211,7 +211,7 @@ def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator
 
 def version_of(release: str) -> str:
     """Returns the name under which a commit's results are shown."""
-    return {"": __version__, **VERSIONS}.get(release, release)
+    return {"": __version__, LATEST: LATEST_VERSION}.get(release, release)
 
 
 def summarize(results: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -274,7 +274,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--release",
         default=LATEST,
         metavar="COMMIT",
-        help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})',
+        help=f'the commit to compare with, or "" for none (default: version {LATEST_VERSION})',
     )
     parser.add_argument("--plot", type=Path, metavar="FILE", help="draw the throughput in this SVG file")
 

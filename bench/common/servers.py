@@ -115,7 +115,7 @@ def _program_of(folder: Path, release: str) -> Path:
 def _commands_of(folder: Path, release: str, search_path: Sequence[Path]) -> Iterator[None]:
     """Within the block, `raftmft` is the program of the cluster in `folder`."""
     program = _program_of(folder, release)
-    directories = [program, *search_path, *released.libraries_of(release)]
+    directories = [program, *search_path]
     with chdir(program), patch.dict(os.environ, PYTHONPATH=os.pathsep.join(map(str, directories))):
         yield
 

@@ -58,7 +58,7 @@ from bench.tenants.site_mix import (
     warm_up,
 )
 from bench.tenants.site_servers import Subject, commit_index, recorded_since
-from tests.support.cluster.released import LATEST, VERSIONS
+from tests.support.cluster.released import LATEST, LATEST_VERSION
 
 PARTS = ["kinds", "mix", "slow", "rush"]
 SUBJECTS = ["checkout", "release", "sshd"]
@@ -250,7 +250,7 @@ def _started(subject: str, partners: Sequence[Partner], options: argparse.Namesp
         else:
             release = options.release if subject == "release" else ""
             server = site_servers.raftmft(
-                VERSIONS.get(release, release) or subject,
+                LATEST_VERSION if release == LATEST else release or subject,
                 folder,
                 partners,
                 release=release,
@@ -291,7 +291,7 @@ def _printed(part: str, rows: Iterable[Row]) -> Iterator[Row]:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only", choices=PARTS, nargs="+", default=PARTS, help="parts to run")
     parser.add_argument("--subjects", choices=SUBJECTS, nargs="+", default=SUBJECTS, help="servers to measure")
-    parser.add_argument("--release", default=LATEST, help=f"the commit to compare with (default: {VERSIONS[LATEST]})")
+    parser.add_argument("--release", default=LATEST, help=f"the commit to compare with (default: {LATEST_VERSION})")
     parser.add_argument("--partners", type=int, default=1000, help="number of partners (default: 1000)")
     parser.add_argument("--nodes", type=int, default=3, help="number of nodes (default: 3)")
     parser.add_argument("--round-trip-ms", type=float, default=0, help="round trip between the members (default: 0)")

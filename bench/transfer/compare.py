@@ -56,7 +56,7 @@ from bench.common.servers import Server
 from bench.raft.members import Handle, stop, three_members
 from bench.transfer import compare_plot, workloads
 from bench.transfer.workloads import Figure, Round, Workload, large_files, small_files
-from tests.support.cluster.released import LATEST, VERSIONS
+from tests.support.cluster.released import LATEST, LATEST_VERSION
 
 GCM = "aes128-gcm@openssh.com"
 NODES = {"1 node": 1, "3 nodes": 3}
@@ -317,7 +317,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--release",
         default=LATEST,
         metavar="COMMIT",
-        help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})',
+        help=f'the commit to compare with, or "" for none (default: version {LATEST_VERSION})',
     )
     parser.add_argument(
         "--log",

@@ -16,10 +16,9 @@ from tests.support.browser.request_router import request_router
 from tests.support.browser.steps import menu_pages, visit
 from tests.support.clients.https import Session
 from tests.support.cluster import share_links
-from tests.support.cluster.released import RELEASED_0_6, is_in_history
-from tests.support.cluster.upgrades import ReleasedCluster, shared_programs
+from tests.support.cluster.upgrades import ReleasedCluster, needs_release, shared_programs
 
-pytestmark = pytest.mark.skipif(not is_in_history(RELEASED_0_6), reason="the git history is missing")
+pytestmark = needs_release
 OLD = "n1"
 CURRENT = "n2"
 BUNDLE = "/static/bundle.js"
@@ -38,7 +37,7 @@ def cluster(tmp_path_factory):
     """A cluster of the previous release, of which one member has been upgraded."""
     cluster = ReleasedCluster(tmp_path_factory.mktemp("versions") / "cluster", {}, shared_programs(tmp_path_factory))
     try:
-        cluster.start_release(RELEASED_0_6, nodes=2)
+        cluster.start_release(nodes=2)
         cluster.kill(CURRENT)
         prevent_relaying(cluster.folder / CURRENT)
         cluster.start_node(CURRENT)

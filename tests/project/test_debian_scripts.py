@@ -10,14 +10,14 @@ import os
 import re
 import shutil
 import subprocess
+import tarfile
 from pathlib import Path
 
 import pytest
 
 from scripts.packaging import deb
-from tests.support.cluster.released import RELEASED_0_2, is_in_history
+from tests.support.frozen import FROZEN
 
-CHECKOUT = Path(__file__).parents[2]
 NODE = "raftmft.service"
 SOCKET = "raftmft-command.socket"
 CURRENT = "current"
@@ -39,8 +39,8 @@ esac
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(
-        not (shutil.which("dpkg") and shutil.which("deb-systemd-invoke") and is_in_history(RELEASED_0_2)),
-        reason="dpkg, deb-systemd-invoke or the history is missing",
+        not (shutil.which("dpkg") and shutil.which("deb-systemd-invoke")),
+        reason="dpkg or deb-systemd-invoke is missing",
     ),
 ]
 
@@ -81,16 +81,17 @@ class Host:
             text=True,
         )
 
-    def install(self, version: int, commit: str = CURRENT, **endings: str) -> subprocess.CompletedProcess[str]:
-        """Installs a package with the scripts of a commit. `endings` are appended to the scripts of their names."""
+    def install(self, version: int, release: str = CURRENT, **endings: str) -> subprocess.CompletedProcess[str]:
+        """Installs a package with the scripts of a release. `endings` are appended to the scripts of their names."""
         tree = self._folder / f"package{version}"
         for name in ("preinst", "postinst", "prerm", "postrm"):
             if name == "preinst":
                 text = "#!/bin/sh\n"
-            elif commit == CURRENT:
+            elif release == CURRENT:
                 text = deb.maintainer_script(name)
             else:
-                text = subprocess.check_output(["git", "show", f"{commit}:deploy/debian/{name}"], cwd=CHECKOUT).decode()
+                with tarfile.open(FROZEN / f"deploy-{release}.tar.xz") as archive:
+                    text = archive.extractfile(f"deploy/debian/{name}").read().decode()
             text = re.sub(r"(?<= )(?=/(run|var|etc|usr)/)", str(self.root), text)
             write_program(tree / "DEBIAN" / name, text + endings.get(name, ""))
         (tree / "DEBIAN").chmod(0o755)
@@ -118,7 +119,7 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path)
 
 
-@pytest.mark.parametrize("old", [RELEASED_0_2, CURRENT])
+@pytest.mark.parametrize("old", ["0.2.0", CURRENT])
 @pytest.mark.parametrize(
     ("enablement", "is_running"),
     [
@@ -137,7 +138,7 @@ def test_an_upgrade_restarts_the_node_only_if_it_ran(host: Host, old: str, enabl
     assert host.running() == ({NODE: 2} if is_running else {}) and not host.markers()
 
 
-@pytest.mark.parametrize("old", [RELEASED_0_2, CURRENT])
+@pytest.mark.parametrize("old", ["0.2.0", CURRENT])
 @pytest.mark.parametrize("stage", ["before unpacking", "after unpacking"])
 def test_an_aborted_upgrade_restarts_the_old_version(host: Host, old: str, stage: str) -> None:
     host.install(1, old, postrm='[ "$1" != upgrade ]\n')

@@ -6,7 +6,6 @@ They must match their schemas, and pass the node only settings that it accepts.
 import json
 import re
 import shutil
-import subprocess
 from configparser import ConfigParser
 
 import pytest
@@ -19,7 +18,8 @@ from raftmft.node.host.systemd import STOP_EXTRA_S
 from raftmft.server.auto.environment import read
 from raftmft.server.auto.pod import MACHINE, ZONE_LABEL
 from scripts.packaging.runtime import GROUPS
-from tests.support.cluster.released import RELEASED_0_2, is_in_history
+from tests.support.frozen import FROZEN
+from tests.support.frozen.reading import unpack
 from tests.support.helm import CHART, CHECKOUT, SECRET, helm_template, installed, needs_helm, specs_of
 
 
@@ -115,14 +115,13 @@ def test_the_chart_allows_commands_as_the_user_of_the_pod():
 
 @pytest.mark.slow
 @needs_helm
-@pytest.mark.skipif(not is_in_history(RELEASED_0_2), reason="the history is missing")
 def test_an_upgrade_with_the_released_values_changes_no_immutable_field(tmp_path):
     """--reuse-values replaces the new chart's defaults with those of the old one."""
-    archive = subprocess.check_output(["git", "archive", f"{RELEASED_0_2}:deploy/helm", "raftmft"], cwd=CHECKOUT)
-    subprocess.run(["tar", "-xC", tmp_path], input=archive, check=True)
+    unpack(FROZEN / "deploy-0.2.0.tar.xz", tmp_path)
+    released = tmp_path / "deploy/helm/raftmft"
     shutil.copytree(CHART, tmp_path / "new")
-    shutil.copy(tmp_path / "raftmft/values.yaml", tmp_path / "new")
-    old = stateful_set("replicas=3", chart=tmp_path / "raftmft")
+    shutil.copy(released / "values.yaml", tmp_path / "new")
+    old = stateful_set("replicas=3", chart=released)
     new = stateful_set("autoscaling.enabled=true", chart=tmp_path / "new")
     assert host_spread(new)["minDomains"] == 3
     assert old | {"template": None} == new | {"template": None}

@@ -1,8 +1,8 @@
-"""A cluster of a release with many files is upgraded host by host, while a client uploads, downloads and deletes.
+"""The previous release with many files is upgraded host by host, while a client uploads, downloads and deletes.
 
 Each host is killed several times during its first starts, at moments that the seed decides, so that the migrations of
-its state and its indexes are interrupted, and once more while it builds its reference counts. In the end, every member
-must have every file and no deleted one.
+its state and its indexes are interrupted, and once more while it rebuilds its reference counts. In the end, every
+member must have every file and no deleted one.
 """
 
 import argparse
@@ -22,10 +22,8 @@ from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.store.format import aligned
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
 from tests.support.cluster.populate import content_of, path_of, populate
-from tests.support.cluster.released import LATEST, RELEASED_0_3, VERSIONS, released_commands, start_released
+from tests.support.cluster.released import LATEST_VERSION, released_commands, start_released
 
-RELEASES = (LATEST, RELEASED_0_3)
-"""The seeds alternate between these. The upgrade from 0.3.0 has the longest migrations."""
 FILE_BYTES = 16
 KILL_AFTER_S = ((1, 3), (3, 10), (10, 30))
 SERVED_BY = {"n1": "n3", "n2": "n1", "n3": "n2"}
@@ -83,13 +81,12 @@ def upgrade(site, name, chance, in_round):
     start(site, name)
 
 
-def interrupt_counting(site, name, in_round, is_first_count):
+def interrupt_counting(site, name, in_round):
     def is_counting():
         rows = json.loads(site.cluster.run("gc", "status", "-o", "json", node=name, check=False).stdout)["members"]
         return any(row["name"] == name and row["state"] == "building" and row["counted"] for row in rows)
 
-    if not is_first_count:
-        site.cluster.run("gc", "rebuild", "--member", name, "--no-wait")
+    site.cluster.run("gc", "rebuild", "--member", name, "--no-wait")
     wait_for(f"{name} to count references, which ends too soon if there are few files", is_counting, 300)
     with in_round:
         site.cluster.kill(name)
@@ -104,7 +101,6 @@ def start(site, name):
 def run(cluster, files, seed):
     site = Site(cluster)
     began = time.monotonic()
-    release = RELEASES[seed % len(RELEASES)]
 
     def report(step):
         print(f"{time.monotonic() - began:5.0f} s  {step}", flush=True)
@@ -113,14 +109,14 @@ def run(cluster, files, seed):
         """A round leaves the number of chunks as it is, but replaces a plain one with an encrypted one."""
         return site.metric("chunk_bytes", name) - site.metric("file_bytes", name)
 
-    start_released(cluster, release)
-    with released_commands(cluster, release):
+    start_released(cluster)
+    with released_commands(cluster):
         cluster.sftp("n1", f"put {__file__} first\n")
         cluster.settle()
         cluster.stop()
         populate(cluster, files, FILE_BYTES)
         site.start(*cluster.names)
-    report(f"{VERSIONS[release]} serves {files:,} files")
+    report(f"{LATEST_VERSION} serves {files:,} files")
     overhead_before = overhead("n1")
     partner = Partner(cluster, files, seed)
     chance = random.Random(seed)
@@ -135,9 +131,7 @@ def run(cluster, files, seed):
             cluster.wait_upgraded()
             for name, serving in SERVED_BY.items():
                 partner.node = serving
-                # Only 0.3.0 has no counts, and the other members may finish theirs while n1 is restarted.
-                is_first_count = release == RELEASED_0_3 and name == "n1"
-                interrupt_counting(site, name, partner.in_round, is_first_count)
+                interrupt_counting(site, name, partner.in_round)
                 report(f"{name} was killed while it counted references")
         finally:
             partner.stop.set()

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from raftmft.node.host.settings import FILE_NAME, load, render
-from tests.support.cluster import released
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.host_steps import add_user, get, put, put_everywhere, recover, three
 from tests.support.cluster.hosts import Host, Hosts, port_options
@@ -164,28 +163,3 @@ def test_a_rehearsal_is_only_reported(hosts: Hosts, tmp_path: Path, is_at_same_a
     wait_for("their end", lambda: not any("recover" in reasons(hosts, host) for host in production))
     hosts.wait_ready(original, *production)
     put(production[0], "after", b"the rehearsal")
-
-
-@pytest.mark.skipif(not released.is_in_history(released.RELEASED_0_5), reason="the release is not in this clone")
-def test_a_member_of_version_0_5_exits_and_is_reported(hosts: Hosts, tmp_path: Path) -> None:
-    (program := tmp_path / "released").mkdir()
-    released.unpack(released.RELEASED_0_5, program)
-    earlier = Hosts(tmp_path, ("env", "-C", str(program), sys.executable, "-m", "raftmft"))
-    earlier.env["PYTHONPATH"] = str(program)
-    try:
-        old = earlier.init("a", "--name", "a")
-        earlier.start(old)
-        earlier.wait_ready(old)
-        survivor = hosts.join("b", earlier.token(old))
-        hosts.start(survivor)
-        hosts.settle(old, survivor)
-        earlier.end(old)  # If 0.5.0 is killed this soon after a join, it may not know the survivor's address.
-        hosts.end(survivor)
-        recover(hosts, survivor)
-        hosts.start(survivor)
-        hosts.wait_ready(survivor)
-        earlier.start(old)
-        assert old.process.wait(60) == 6
-        assert "former member a was given up" in survivor.log.read_text()
-    finally:
-        earlier.destroy()

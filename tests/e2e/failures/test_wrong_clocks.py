@@ -20,8 +20,6 @@ from raftmft.wire.peer import MAX_ENDORSEMENTS
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.host_faults import HostFaults
 from tests.support.cluster.hosts import Hosts, port_options
-from tests.support.cluster.released import RELEASED_0_4, released_commands
-from tests.support.cluster.upgrades import needs_release, old  # noqa: F401
 
 DAY_S = 86_400
 DAYS_TO_1970 = -int(time.time() // DAY_S)
@@ -166,23 +164,3 @@ def test_clients_and_new_hosts_accept_a_cluster_that_was_created_with_a_wrong_cl
     wait_for("the end of any rotation", lambda: not hosts.json(a, "ca", "status")["awaited_members"])
     hosts.start(b := hosts.join("b", hosts.token(a)))
     hosts.settle(a, b)
-
-
-@pytest.mark.soak
-@needs_release(RELEASED_0_4)
-def test_an_upgrade_recovers_a_cluster_that_version_0_4_has_locked_out(old: Cluster) -> None:  # noqa: F811
-    def start_released(days: int) -> None:
-        old.kill(*old.names)
-        shift(old, days)
-        with released_commands(old, RELEASED_0_4):
-            for name in old.names:
-                Cluster.start_node(old, name)
-
-    old.start_release(RELEASED_0_4, 2)
-    start_released(70)
-    wait_renewed(70, *(old.folder / name for name in old.names))
-    start_released(0)
-    wait_for("the lockout", lambda: any("not yet valid" in log.read_text() for log in old.folder.glob("n?.log")))
-    old.kill(*old.names)
-    old.restart(*old.names)
-    assert_serves(old, 0, *old.names)

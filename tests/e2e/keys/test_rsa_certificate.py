@@ -1,19 +1,13 @@
-"""The certificate that RSA-only clients get from a real cluster, across rotations, failures and an upgrade."""
+"""The certificate that RSA-only clients get from a real cluster, across rotations and failures."""
 
-import signal
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-import pytest
 from cryptography import x509
 
 from tests.support.clients.https import rsa_certificate
 from tests.support.cluster.harness import wait_for
-from tests.support.cluster.released import RELEASED_0_4
-from tests.support.cluster.upgrades import needs_release, old, restart
-
-__all__ = ["old"]
 
 
 def generated(cluster):
@@ -47,17 +41,3 @@ def test_all_members_serve_one_key_until_the_ca_is_replaced(cluster, tmp_path):
 
     (second,) = wait_for("the new CA", from_new_ca)
     assert x509.load_der_x509_certificate(second).public_key() != x509.load_der_x509_certificate(first).public_key()
-
-
-@pytest.mark.soak
-@needs_release(RELEASED_0_4)
-def test_an_upgrade_from_0_4_0_keeps_the_certificate(old):
-    old.start_release(RELEASED_0_4, nodes=2)
-    old.settle()
-    pinned = rsa_certificate(old, "n1")
-    for name in old.names:
-        restart(old, name, signal.SIGKILL)
-        assert rsa_certificate(old, name) == pinned
-    old.wait_upgraded()
-    old.settle()
-    assert {rsa_certificate(old, name) for name in old.names} == {pinned} and generated(old) == 0

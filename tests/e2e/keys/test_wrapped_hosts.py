@@ -7,7 +7,6 @@ import secrets
 import shutil
 import socket
 import subprocess
-import sys
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -28,7 +27,6 @@ from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY
 from raftmft.store.vaultkeys import VAULT
 from raftmft.store.vaultkeys import split_keys as split_vault
-from tests.support.cluster import released
 from tests.support.cluster.harness import RAFTMFT, wait_for
 from tests.support.cluster.host_steps import add_user, get, put, put_everywhere, recover
 from tests.support.cluster.hosts import Host, Hosts, port_options, refused, snapshot
@@ -280,21 +278,3 @@ def test_a_container_waits_for_its_secret_before_it_creates_a_cluster(hosts: Hos
     hosts.wait_ready(pod)
     assert not revealing(keys_of(pod), pod) and "key files are now" not in pod.log.read_text()
     hosts.end(pod)
-
-
-@pytest.mark.skipif(not released.is_in_history(released.RELEASED_0_5), reason="the history lacks version 0.5.0")
-def test_version_0_5_refuses_a_wrapped_directory_and_changes_nothing(hosts: Hosts, tmp_path: Path) -> None:
-    source = new_secret(tmp_path / "secret")
-    a = hosts.init("a", "--name", "a", "--wrap-secret", source)
-    hosts.start(a)
-    hosts.wait_ready(a)
-    hosts.end(a)
-    (old := tmp_path / "old").mkdir()
-    released.unpack(released.RELEASED_0_5, old)
-    for setting, error in ((source, "wrap_secret"), ("", "node.key")):
-        configure(a, wrap_secret=setting)
-        before = snapshot(a.data_dir)
-        command = [sys.executable, "-m", "raftmft", "node", "--data-dir", a.data_dir]
-        done = subprocess.run(command, cwd=old, env={"PYTHONPATH": str(old)}, capture_output=True, timeout=120)
-        assert done.returncode == 1 and error in done.stderr.decode()
-        assert snapshot(a.data_dir) == before

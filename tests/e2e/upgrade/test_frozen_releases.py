@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -10,10 +11,12 @@ from raftmft.core.levels import CURRENT
 from raftmft.node.host.settings import FILE_NAME, load, render
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.hosts import Host, port_options
+from tests.support.cluster.injection import FAST_SWEEP
 from tests.support.cluster.upgrades import agree_in
 from tests.support.frozen import FROZEN, RELEASES, cluster
 from tests.support.frozen.cluster import frozen_cluster
 from tests.support.frozen.reading import PASSWORD, Node, digest, read_digest, unpack
+from tests.support.live_files import read_existing
 
 __all__ = ["frozen_cluster"]
 
@@ -42,6 +45,17 @@ def start(hosts, host, contents, copies=True):
     node = Node(hosts, host, contents["host_key"])
     wait_for("the feature level", lambda: node.get("status")["feature_level"] == CURRENT.newest)
     return node
+
+
+def open_directory(hosts, version):
+    unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
+    host = Host("n1", hosts.folder / "data")
+    names = ("sftp_port", "peer_port", "gossip_port", "admin_port", "https_port")
+    settings = replace(load(host.data_dir), workers=1, **dict(zip(names, free_ports(len(names)), strict=True)))
+    if settings.wrap_secret:
+        settings = replace(settings, wrap_secret=f"file:{hosts.folder}/wrap.secret")
+    (host.data_dir / FILE_NAME).write_text(render(settings))
+    return start(hosts, host, CONTENTS[version])
 
 
 def restore(hosts, contents, *source, copies=True):
@@ -118,6 +132,17 @@ def assert_accepts_uploads(node, contents):
     assert "Traceback" not in node.host.log.read_text()
 
 
+def assert_backups_continue(node):
+    """This version adds a snapshot to the release's repository."""
+    folder = node.hosts.folder
+    options = ("--passphrase-file", f"{folder}/pass", "--schedule", "off", "--take-over")
+    node.run("backup", "target", "add", "moved", f"{folder}/repository", *options)
+    node.run("backup", "run", "moved")
+    node.run("backup", "verify", "moved", "--read-data", "100%")
+    snapshots = node.hosts.json(node.host, "backup", "list", "moved")["snapshots"]
+    assert [snapshot["state"] for snapshot in snapshots] == ["good", "good"]
+
+
 def assert_arrive(node, expected):
     """Waits until ann has files with these paths and digests."""
 
@@ -133,27 +158,45 @@ def without_large_files(contents):
 
 @pytest.mark.parametrize("version", RELEASES)
 def test_each_release_is_frozen_and_small(version):
-    assert version in CONTENTS, f"run ./scripts/freeze {version}"
+    assert version in CONTENTS, "run ./scripts/freeze"
     assert sum((FROZEN / f"{version}.{suffix}").stat().st_size for suffix in ("json", "tar.xz")) < MAX_BYTES
 
 
 @pytest.mark.parametrize("version", CONTENTS)
 def test_a_data_directory_opens_whole(hosts, version):
     contents = CONTENTS[version]
-    unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
-    host = Host("n1", hosts.folder / "data")
-    names = ("sftp_port", "peer_port", "gossip_port", "admin_port", "https_port")
-    settings = replace(load(host.data_dir), workers=1, **dict(zip(names, free_ports(len(names)), strict=True)))
-    if settings.wrap_secret:
-        settings = replace(settings, wrap_secret=f"file:{hosts.folder}/wrap.secret")
-    (host.data_dir / FILE_NAME).write_text(render(settings))
-    node = start(hosts, host, contents)
+    node = open_directory(hosts, version)
+    if version != "0.1.0":  # it had no export
+        export = FROZEN / f"exports/{version}.yaml"
+        assert hosts.json(node.host, "apply", "-f", str(export), "--prune")["changes"] == []
     assert_same_objects(node, contents)
     assert_same_content(node, contents)
     assert_work_continues(node, contents)
     if batch := contents.get("open_batch"):  # after a restore, it would fail as incomplete
         node.put("ann", {batch["marker"]: b"1 file"})
         assert_arrive(node, {f"/packed{batch['file']}": contents["files"]["ann"][batch["file"]]["sha256"]})
+
+
+@pytest.mark.timings(FAST_SWEEP, {"node.chunks.sweep.LOOK_EVERY_S": 1.0})
+def test_content_of_the_first_release_is_reclaimed_once_it_is_deleted(hosts):
+    node = open_directory(hosts, "0.1.0")
+
+    def stored_bytes():
+        segments = read_existing((node.host.data_dir / "chunks").glob("*.seg"), Path.stat)
+        return sum(stat.st_blocks * 512 for _, stat in segments)
+
+    files = CONTENTS["0.1.0"]["files"]
+    before_bytes = stored_bytes()
+    node.run("retention", "set", "/bulk", "--trash", "off")
+    node.sftp("bulk", lambda client: client.remove("/large"))
+    wait_for("the free space", lambda: before_bytes - stored_bytes() > 0.9 * files["bulk"]["/large"]["size"])
+    assert node.files("ann") == files["ann"]
+
+
+def test_a_cluster_of_0_2_0_has_no_record_of_key_exports_and_no_inline_uploads(hosts):
+    node = open_directory(hosts, "0.2.0")
+    assert node.get("status")["key_export"]["state"] == "unknown"
+    assert node.get("config/upload.inline")["value"] == "off"
 
 
 @pytest.mark.parametrize("version", having("repository"))
@@ -164,6 +207,7 @@ def test_a_repository_is_restored_whole(hosts, version):
     assert_same_objects(node, contents)
     assert_same_content(node, contents)
     assert_work_continues(node, contents)
+    assert_backups_continue(node)
 
 
 @pytest.mark.parametrize("version", having("state.backup"))
@@ -193,5 +237,9 @@ def test_three_killed_members_of_0_3_0_are_upgraded_together(frozen_cluster, hos
     for node in nodes:
         assert frozen_cluster.acknowledged_files(node.host) == contents["files"], node.host.name
         assert_same_objects(node, contents)
+    wait_for(
+        "the report of a link that leaves its subdirectory",
+        lambda: b"/:partners/bulk/two-outside" in nodes[0].run("file", "list", "--blocked-symlinks"),
+    )
     assert_work_continues(nodes[-1], contents)
     assert not [member.name for member in members if "Traceback" in member.log.read_text()]

@@ -2,7 +2,7 @@
 clients upload, by a version that knows one more feature level (tests/support/next_level.py). The new level is
 used only once the last member is upgraded, and the older version then cannot come back.
 
-Outside soaks, the cluster has one member, because test_from_0_5.py upgrades three.
+Outside soaks, the cluster has one member, because test_from_0_6.py upgrades three.
 """
 
 from __future__ import annotations

@@ -29,9 +29,6 @@ def adapted_example(servers: Servers, public_url: str, keys: dict[str, str]) -> 
     }
     for user, key in keys.items():
         site["users"][user]["keys"] = [key]
-    for rule in site["rules"].values():
-        if rule["on"] == "upload":  # the site may start on 0.5.0, whose default is another one
-            rule.setdefault("order", "sender")
     bank = servers.bank
     site["connections"]["bank"] |= {
         "url": f"sftp://trading@{servers.address('bank')}",

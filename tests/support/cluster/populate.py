@@ -3,7 +3,7 @@
 If FILES is "-", standard input has their paths.
 
 The home of `demo` must already contain a file. Each new file has its own chunk, which every member stores. The files
-have no audit records. This runs as a script and imports only raftmft, so it also works with the package of 0.3.0.
+have no audit records. This runs as a script and imports only raftmft, so the previous release can run it too.
 """
 
 import shutil

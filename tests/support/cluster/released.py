@@ -1,4 +1,4 @@
-"""A dev cluster that runs a released program, taken from the history. Nodes that are started again run this one."""
+"""A dev cluster that runs the previous release, taken from the history. Nodes that are started again run this one."""
 
 from __future__ import annotations
 
@@ -16,37 +16,17 @@ from unittest.mock import patch
 
 from tests.support.cluster.harness import Cluster
 
-RELEASED = "f2deae8"
-"""Version 0.1.0."""
-RELEASED_0_2 = "c2b6931"
-"""Version 0.2.0, which reports itself as 0.1.0."""
-RELEASED_0_3 = "7fcee2e3"
-"""Version 0.3.0."""
-RELEASED_0_4 = "70aa57cd"
-"""Version 0.4.0."""
-RELEASED_0_5 = "06e1e478"
-"""Version 0.5.0."""
-RELEASED_0_6 = "9b9cd65b5"
-"""Version 0.6.0."""
-VERSIONS = {
-    RELEASED: "0.1.0",
-    RELEASED_0_2: "0.2.0",
-    RELEASED_0_3: "0.3.0",
-    RELEASED_0_4: "0.4.0",
-    RELEASED_0_5: "0.5.0",
-    RELEASED_0_6: "0.6.0",
-}
-"""Oldest first."""
-LATEST = list(VERSIONS)[-1]
-"""The benchmarks compare with this release, and the upgrade soak begins with it."""
+LATEST = "9b9cd65b5"
+"""The commit of the previous release, which is the only one that tests, soaks and benchmarks build."""
+LATEST_VERSION = "0.6.0"
 LIBRARIES = Path(sys.prefix) / "released"
-"""The release of asyncssh that 0.1.0 and 0.2.0 need. `scripts/setup test-all` installs it."""
+"""The libraries that it needs in other versions than this checkout. `scripts/setup released` installs them."""
 CHECKOUT = Path(__file__).parents[3]
 _GIT = ("git", "-C", CHECKOUT, "--git-dir=.git")
 """Without --git-dir, git would use any repository that a source archive was unpacked in."""
 
 
-def is_in_history(commit: str = RELEASED) -> bool:
+def is_in_history(commit: str = LATEST) -> bool:
     """False in a shallow clone that lacks the commit, in a source archive, and without git."""
     try:
         return subprocess.run([*_GIT, "cat-file", "-e", commit], capture_output=True).returncode == 0
@@ -54,15 +34,14 @@ def is_in_history(commit: str = RELEASED) -> bool:
         return False
 
 
-def unpack(commit: str, program: Path) -> None:
-    """Puts the package of a commit into the directory `program`."""
-    archive = subprocess.check_output([*_GIT, "archive", commit, "raftmft"])
+def unpack(commit: str, program: Path, *, whole: bool = False) -> None:
+    """Puts the package of a commit, or its whole tree, into `program`. LATEST also gets links to its libraries."""
+    archive = subprocess.check_output([*_GIT, "archive", commit, "." if whole else "raftmft"])
     subprocess.run(["tar", "-xC", program], input=archive, check=True)
-
-
-def libraries_of(commit: str) -> list[Path]:
-    """The directories that the program of a commit needs on its PYTHONPATH."""
-    return [LIBRARIES] if commit in (RELEASED, RELEASED_0_2) else []
+    if commit == LATEST:
+        assert LIBRARIES.is_dir(), "the libraries of the previous release are missing; run ./scripts/setup released"
+        for library in LIBRARIES.iterdir():
+            (program / library.name).symlink_to(library)
 
 
 def _install(commit: str, programs: Path) -> Path:
@@ -79,23 +58,22 @@ def _install(commit: str, programs: Path) -> Path:
     return program
 
 
-def start_released(cluster: Cluster, commit: str = RELEASED, programs: Path | None = None) -> None:
+def start_released(cluster: Cluster, commit: str = LATEST, programs: Path | None = None) -> None:
     """Starts a cluster with the program of a commit, which the link `released` beside its folder then points to.
 
     Compiling a program takes seconds, so clusters can share the directory `programs`.
     """
     program = _install(commit, programs or cluster.folder.parent)
     cluster.folder.with_name("released").symlink_to(program.absolute())
-    with released_commands(cluster, commit):
+    with released_commands(cluster):
         cluster.start()
 
 
 @contextmanager
-def released_commands(cluster: Cluster, commit: str) -> Iterator[None]:
+def released_commands(cluster: Cluster) -> Iterator[None]:
     """Within the block, `raftmft` is the program that `start_released` has unpacked."""
     program = cluster.folder.with_name("released")
-    search_path = os.pathsep.join(map(str, [program, *libraries_of(commit)]))
-    with chdir(program), patch.dict(os.environ, PYTHONPATH=search_path):
+    with chdir(program), patch.dict(os.environ, PYTHONPATH=str(program)):
         yield
 
 
@@ -112,7 +90,7 @@ class MixedCluster(Cluster):
         creator = Cluster(self.folder)
         creator.options = self.options
         try:
-            start_released(creator, LATEST)
+            start_released(creator)
         finally:
             creator.stop()
         self.about = creator.about
@@ -120,7 +98,7 @@ class MixedCluster(Cluster):
         self.restart(*self.names)
         self.settle()
         versions = {member["name"]: member["version"] for member in self.status()["members"]}
-        assert all(versions[name] == VERSIONS[LATEST] for name in self.old_names), versions
+        assert all(versions[name] == LATEST_VERSION for name in self.old_names), versions
         return self
 
     def program_of(self, name: str) -> Path:
@@ -142,5 +120,5 @@ def add_old_members_option(parser: argparse.ArgumentParser) -> None:
         default=0,
         choices=range(3),
         metavar="N",
-        help=f"this many members, at most 2, run version {VERSIONS[LATEST]}",
+        help=f"this many members, at most 2, run version {LATEST_VERSION}",
     )

@@ -1,9 +1,8 @@
-"""A cluster that starts with a released program, and the upgrade of its nodes."""
+"""A cluster that starts with the previous release, and the upgrade of its nodes."""
 
 from __future__ import annotations
 
 import os
-import signal
 import sqlite3
 import threading
 import time
@@ -18,12 +17,12 @@ from raftmft.core.machine import database
 from tests.support import tiers
 from tests.support.cluster.fixtures import timings_of
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
-from tests.support.cluster.released import is_in_history, libraries_of, released_commands, start_released
+from tests.support.cluster.released import LIBRARIES, is_in_history, released_commands, start_released
 from tests.support.cluster.templates import ForkedCluster
 
-ENDS = (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)
-EARLIER_RELEASE_NODES = tiers.scaled(2, 3)
-"""Two nodes are enough for a mixed cluster. The upgrade from the latest release is always tested with three."""
+needs_release = pytest.mark.skipif(
+    not (is_in_history() and LIBRARIES.is_dir()), reason="the git history or the libraries of the release are missing"
+)
 
 
 class ReleasedCluster(ForkedCluster):
@@ -35,17 +34,9 @@ class ReleasedCluster(ForkedCluster):
         super().__init__(folder, timings)
         self._programs = programs
 
-    def start_release(self, commit, nodes):
+    def start_release(self, nodes):
         self.options = ["--nodes", str(nodes)]
-        start_released(self, commit, self._programs)
-
-
-def needs_release(commit):
-    if not is_in_history(commit):
-        return pytest.mark.skip(reason="the git history of the releases is missing")
-    return pytest.mark.skipif(
-        not all(folder.is_dir() for folder in libraries_of(commit)), reason="the libraries of the releases are missing"
-    )
+        start_released(self, programs=self._programs)
 
 
 def shared_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -63,15 +54,15 @@ def old(request, tmp_path, tmp_path_factory):
         cluster.destroy()
 
 
-def restart(cluster, name, end, *, release=None, copies=True):
-    """Ends a node with a signal, and starts the present version in its place, or the commit `release`."""
+def restart(cluster, name, end, *, released=False, copies=True):
+    """Ends a node with a signal, and starts the present version in its place, or the previous release."""
     os.kill(pid := cluster.pid(name), end)
     wait_for("its end", lambda: not process_is_alive(pid))
-    if release is None:
-        cluster.restart(name)
-    else:
-        with released_commands(cluster, release):
+    if released:
+        with released_commands(cluster):
             Cluster.start_node(cluster, name)
+    else:
+        cluster.restart(name)
     cluster.settle(copies=copies)
 
 

@@ -52,6 +52,15 @@ class Site:
 
         wait_for(f"a {state} event of {rule}", has_happened)
 
+    def fill(self) -> None:
+        self.add_0_1()
+        self.add_0_2()
+        self.add_0_3()
+        self.add_0_4()
+        self.add_0_5()
+        self.add_0_6()
+        self._add_large_files()
+
     def add_0_1(self) -> None:
         key = asyncssh.generate_private_key("ssh-ed25519")
         key.write_private_key(self.folder / "client.key")
@@ -248,27 +257,14 @@ class Site:
         self.set_option("rules.allowed_hosts", "")
         self.routes += ["connections/lake", "groups/partners", "folders/exchange", "user-oidc"]
 
-    def add_large_files(self, can_encrypt: bool) -> None:
+    def _add_large_files(self) -> None:
         """Full chunks fit into the archive only if they are unencrypted, so a backup's repository cannot have them."""
-        if can_encrypt:
-            self.set_option("content.encryption", "off")
+        self.set_option("content.encryption", "off")
         self.put(
             "bulk", {"/large": b"".join(b"%8d" % (offset // 4096) * 512 for offset in range(0, 5 * MIB // 2, 4096))}
         )
         self.node.sftp("bulk", _write_sparse_file)
-        if can_encrypt:
-            self.set_option("content.encryption", "on")
-
-
-STEPS = {
-    "0.1.0": Site.add_0_1,
-    "0.2.0": Site.add_0_2,
-    "0.3.0": Site.add_0_3,
-    "0.4.0": Site.add_0_4,
-    "0.5.0": Site.add_0_5,
-    "0.6.0": Site.add_0_6,
-}
-"""A release gets its own step, and those before it."""
+        self.set_option("content.encryption", "on")
 
 
 async def _set_attributes(client: asyncssh.SFTPClient) -> None:

@@ -1,4 +1,4 @@
-"""Freezes a release: runs its program from the git history, fills one node, and archives the node and its backups."""
+"""Freezes the previous release: archives a node that its program filled, its backups, and logs with their results."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import os
 import shutil
 import signal
 import socket
+import subprocess
 import sys
 import tarfile
 from operator import methodcaller
@@ -16,38 +17,36 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.cli.server.dev import free_ports
-from tests.support.cluster import released
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.hosts import Hosts
-from tests.support.frozen import FROZEN
-from tests.support.frozen.filling import STEPS, Site
+from tests.support.cluster.released import CHECKOUT, LATEST, LATEST_VERSION, unpack
+from tests.support.frozen import FROZEN, RELEASES, recording
+from tests.support.frozen.filling import Site
 from tests.support.frozen.reading import PASSWORD, Node, digest
 
 WORK = Path("/tmp/raftmft-frozen")
 """The data contains paths below this directory, so it has a neutral name."""
-LEVELS = {"0.1.0": 1, "0.2.0": 5, "0.3.0": 12, "0.4.0": 13, "0.5.0": 14, "0.6.0": 15}
 ARCHIVED = ("data", "state.backup", "key.export", "repository", "pass", "client.key", "message.pgp", "wrap.secret")
 
 
-def freeze(version: str, hosts: Hosts) -> dict[str, Any]:
-    """Creates the files of ARCHIVED, and returns the list of their contents."""
-    has_repository = LEVELS[version] >= LEVELS["0.3.0"]
-    https = ["--https-port", str(*free_ports(1))] if has_repository else []
+def freeze(hosts: Hosts) -> dict[str, Any]:
+    """Creates the files of ARCHIVED and the export, and returns the list of their contents."""
+    level = RELEASES[LATEST_VERSION]
     (WORK / "wrap.secret").write_text(os.urandom(32).hex())
-    host = hosts.init("node", "--name", "n1", *https, "--wrap-secret", f"file:{WORK}/wrap.secret")
+    host = hosts.init(
+        "node", "--name", "n1", "--https-port", str(*free_ports(1)), "--wrap-secret", f"file:{WORK}/wrap.secret"
+    )
     hosts.start(host)
     hosts.wait_ready(host)
     node = Node(hosts, host)
-    wait_for("the feature level", lambda: node.get("status")["feature_level"] == LEVELS[version])
+    wait_for("the feature level", lambda: node.get("status")["feature_level"] == level)
     node.host_key = next(key["line"] for key in node.get("hostkeys")["host_keys"] if "ed25519" in key["line"])
     (WORK / "pass").write_text(PASSWORD)
 
     site = Site(node)
-    for release, step in STEPS.items():
-        if LEVELS[release] <= LEVELS[version]:
-            step(site)
-    site.add_large_files(can_encrypt=version != "0.1.0")
+    site.fill()
     contents = describe(site)
+    (WORK / "export.yaml").write_bytes(site.run("export"))
 
     hosts.end(host, signal.SIGKILL)  # so that opening the directory replays the log after the checkpoint
     shutil.copytree(host.data_dir, WORK / "data", ignore=shutil.ignore_patterns("*.sock", "node.pid"))
@@ -56,17 +55,14 @@ def freeze(version: str, hosts: Hosts) -> dict[str, Any]:
     hosts.wait_ready(host)
     for path in contents["files"]["bulk"]:
         node.sftp("bulk", methodcaller("remove", path))
+    (WORK / "repository").mkdir()
     site.run(
-        f"key export --passphrase-file {WORK}/pass --out {WORK}/key.export", f"backup create --out {WORK}/state.backup"
+        f"key export --passphrase-file {WORK}/pass --out {WORK}/key.export",
+        f"backup create --out {WORK}/state.backup",
+        f"backup target add local {WORK}/repository --passphrase-file {WORK}/pass --schedule off",
+        "backup run local",
     )
-    if has_repository:
-        (WORK / "repository").mkdir()
-        site.run(
-            f"backup target add local {WORK}/repository --passphrase-file {WORK}/pass --schedule off",
-            "backup run local",
-        )
-    backups = [name for name in ("state.backup", "repository") if (WORK / name).exists()]
-    return {"version": version, "feature_level": LEVELS[version], "backups": backups, **contents}
+    return {"version": LATEST_VERSION, "feature_level": level, "backups": ["state.backup", "repository"], **contents}
 
 
 def describe(site: Site) -> dict[str, Any]:
@@ -86,7 +82,7 @@ def describe(site: Site) -> dict[str, Any]:
 
 def write_archive(archive: Path) -> None:
     """Fails if a file names this machine. A host name of a few letters would be found in any random data."""
-    private = [word for word in (str(released.CHECKOUT), str(Path.home()), socket.gethostname()) if len(word) > 4]
+    private = [word for word in (str(CHECKOUT), str(Path.home()), socket.gethostname()) if len(word) > 4]
 
     def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         data = (WORK / entry.name).read_bytes() if entry.isfile() else b""
@@ -97,8 +93,7 @@ def write_archive(archive: Path) -> None:
 
     with tarfile.open(archive, "w:xz") as tar:
         for name in ARCHIVED:
-            if (WORK / name).exists():
-                tar.add(WORK / name, name, filter=anonymous)
+            tar.add(WORK / name, name, filter=anonymous)
 
 
 def render(value: Any, depth: int) -> str:
@@ -109,26 +104,44 @@ def render(value: Any, depth: int) -> str:
     return "{\n " + entries.replace("\n", "\n ") + "\n}"
 
 
-def main() -> None:
-    commits = {version: commit for commit, version in released.VERSIONS.items()}
-    parser = argparse.ArgumentParser(prog="./scripts/freeze", description=__doc__)
-    parser.add_argument("version", choices=commits)
-    version = parser.parse_args().version
-    os.umask(0o077)
-    WORK.mkdir()
-    (program := WORK / "program").mkdir()
-    released.unpack(commits[version], program)
-    compileall.compile_dir(program, quiet=1)
-    search_path = os.pathsep.join(map(str, [program, *released.libraries_of(commits[version])]))
-    hosts = Hosts(WORK, ("env", "-C", str(program), f"PYTHONPATH={search_path}", sys.executable, "-m", "raftmft"))
+def freeze_data(source: Path) -> None:
+    hosts = Hosts(WORK, ("env", "-C", str(source), f"PYTHONPATH={source}", sys.executable, "-m", "raftmft"))
+    umask = os.umask(0o077)
     try:
-        contents = freeze(version, hosts)
+        contents = freeze(hosts)
     finally:
         hosts.stop()
-    os.umask(0o022)
+        os.umask(umask)
     write_archive(WORK / "archive")
-    shutil.move(WORK / "archive", FROZEN / f"{version}.tar.xz")
-    (FROZEN / f"{version}.json").write_text(render(contents, 3) + "\n")
+    shutil.move(WORK / "archive", FROZEN / f"{LATEST_VERSION}.tar.xz")
+    shutil.copyfile(WORK / "export.yaml", FROZEN / f"exports/{LATEST_VERSION}.yaml")
+    (FROZEN / f"{LATEST_VERSION}.json").write_text(render(contents, 3) + "\n")
+
+
+def record_logs(source: Path) -> None:
+    """Runs the release's tests of the state machine, and then selects from their logs (recording.py)."""
+    for name in ("recording.py", "replaying.py"):
+        shutil.copy(FROZEN / name, source / "tests/support/frozen")
+    env = {**os.environ, "PYTHONPATH": str(source), recording.COLLECTED_VARIABLE: str(WORK / "collected")}
+    for arguments in (
+        ("pytest", "-q", "-p", recording.__name__, "tests/core"),
+        (recording.__name__, FROZEN / f"logs/{LATEST_VERSION}.msgpack.xz"),
+    ):
+        subprocess.run([sys.executable, "-m", *arguments], cwd=source, env=env, check=True)
+
+
+def main() -> None:
+    parts = {"data": freeze_data, "logs": record_logs}
+    parser = argparse.ArgumentParser(prog="./scripts/freeze", description=__doc__)
+    parser.add_argument("--only", choices=parts, help="repeat one part")
+    only = parser.parse_args().only
+    WORK.mkdir(0o700)
+    (source := WORK / "source").mkdir()
+    unpack(LATEST, source, whole=True)
+    compileall.compile_dir(source / "raftmft", quiet=1)
+    for name, part in parts.items():
+        if only in (None, name):
+            part(source)
     shutil.rmtree(WORK)  # after a failure, it stays for inspection
 
 

@@ -1,6 +1,6 @@
 """The life of a cluster under systemd, by the manual's own commands, while clients upload.
 
-Host a is Debian 12 and starts with the last release that only pip could install. Hosts b and c are Debian 11 and 13
+Host a is Debian 12 and starts with the previous release, installed with pip. Hosts b and c are Debian 11 and 13
 without Python. The steps build on each other.
 """
 
@@ -19,9 +19,9 @@ from tests.soaks.deploy.commands import run, until
 from tests.soaks.deploy.hosts import PACKAGES, Host, Hosts, systemd_hosts
 from tests.soaks.deploy.registry import scenario
 from tests.soaks.deploy.work import BUILD_LIMIT_S, Work
+from tests.support.cluster.released import LATEST
 from tests.support.manual.fences import CHECKOUT, shell_blocks
 
-PIP_RELEASE = "7fcee2e3"
 INSTALL = "docs/getting-started/install.md"
 UPGRADE = "docs/operations/upgrade.md"
 RECOVER = "docs/recovery/recover-cluster.md"
@@ -49,15 +49,15 @@ def roots(work: Work) -> dict[str, Path]:
 
 
 def pip_release(work: Work) -> Path:
-    """Returns a checkout of PIP_RELEASE. Its directory `wheels` has today's locked libraries for Debian 12."""
+    """Returns a checkout of LATEST. Its directory `wheels` has its locked libraries for Debian 12."""
 
     def create(checkout: Path) -> None:
         checkout.mkdir()
-        run("git", "-C", CHECKOUT, "archive", "-o", checkout / "source.tar", PIP_RELEASE)
+        run("git", "-C", CHECKOUT, "archive", "-o", checkout / "source.tar", LATEST)
         run("tar", "-xf", "source.tar", cwd=checkout)
         for groups in ("build", "base,queues,traces"):
             (checkout / "locked.txt").write_text(
-                run(sys.executable, "scripts/dependencies/lockfile.py", groups, cwd=CHECKOUT)
+                run(sys.executable, "scripts/dependencies/lockfile.py", groups, cwd=checkout)
             )
             run(
                 sys.executable,
@@ -72,7 +72,7 @@ def pip_release(work: Work) -> Path:
                 timeout_s=BUILD_LIMIT_S,
             )
 
-    return work.cached("pip-release", (PIP_RELEASE,), create)
+    return work.cached("pip-release", (LATEST,), create)
 
 
 def prepare(work: Work) -> None:
@@ -194,9 +194,9 @@ def released_block(site: Site, label: str) -> str:
 
 def install_with_pip(site: Site) -> None:
     shutil.copytree(pip_release(site.work), site.a.home / "checkout")
-    site.a.profile = released_block(site, "every host")
+    site.a.profile = released_block(site, "every host") + "\nexport PATH=/opt/raftmft/bin:$PATH\n"
     offline = "cd checkout; export PIP_NO_INDEX=1 PIP_FIND_LINKS=$PWD/wheels\n"
-    site.a.run(offline + released_block(site, "every host, install"), BUILD_LIMIT_S)
+    site.a.run(offline + released_block(site, "every host, pip"), BUILD_LIMIT_S)
 
 
 def create_cluster(site: Site) -> None:

@@ -1,4 +1,7 @@
-"""The batches, private sendings, AS2 messages and renamed users of 0.5.0 survive a rolling upgrade and a rollback."""
+"""The batches, private sendings, AS2 messages and renamed users of 0.6.0 survive a rolling upgrade and a rollback.
+
+A gateway of 0.6.0 serves throughout, and is upgraded last.
+"""
 
 import io
 import os
@@ -15,15 +18,16 @@ from raftmft.as2.certificates import load_certificate
 from raftmft.as2.headers import MdnRequest, MessageHeaders
 from raftmft.as2.mdn import DUPLICATE, Outcome, RawMdn, judge_mdn, parse_mdn
 from raftmft.as2.writer import Protection
-from raftmft.core.levels import CURRENT, RELEASE_0_5
+from raftmft.core.levels import CURRENT, RELEASE_0_6
 from tests.support.as2.cms import key_pair
 from tests.support.as2.evidence import assert_proven, unpack
 from tests.support.as2.messages import write
 from tests.support.as2.peers import Entity, post
 from tests.support.as2.setup import IDENTITY, OUR_ID, add_partner, as2_url, our_certificate
 from tests.support.clients.https import Session
+from tests.support.cluster.gateways import Gateway
 from tests.support.cluster.harness import wait_for
-from tests.support.cluster.released import RELEASED_0_5, VERSIONS, released_commands
+from tests.support.cluster.released import LATEST_VERSION, released_commands
 from tests.support.cluster.rule_events import events
 from tests.support.cluster.share_links import listed
 from tests.support.cluster.upgrades import agree, needs_release, old, restart, uploading
@@ -31,11 +35,11 @@ from tests.support.rules.recording_partner import recording_partner
 
 __all__ = ["old"]
 
-pytestmark = needs_release(RELEASED_0_5)
+pytestmark = needs_release
 STAGES = ("released", "mixed", "upgraded")
-"""0.5.0 begins a batch and a draft for each stage."""
+"""0.6.0 begins a batch and a draft for each stage."""
 OTHER_NODE = "n3"
-"""Checks what was done through n1. In the mixed cluster, it still runs 0.5.0."""
+"""Checks what was done through n1. In the mixed cluster, it still runs 0.6.0."""
 PASSWORD = "a long password"
 FORMER_NAME = "acme"
 USER = "globex"
@@ -132,7 +136,7 @@ class As2Messages:
 
 
 class Installation:
-    """One user has all the features. 0.5.0 uses them, renames that user, and gives the name to another one."""
+    """One user has all the features. 0.6.0 uses them, renames that user, and gives the name to another one."""
 
     def __init__(self, cluster, bank, folder):
         self.cluster = cluster
@@ -163,34 +167,62 @@ class Installation:
 
 @pytest.fixture
 def site(old, tmp_path):
-    old.start_release(RELEASED_0_5, nodes=3)
+    old.start_release(nodes=3)
     old.settle()
     with recording_partner(tmp_path / "bank") as bank:
         yield Installation(old, bank, tmp_path)
 
 
+@pytest.fixture
+def gateway(old, site):
+    gateway = Gateway(old, "dmz")
+    try:
+        with released_commands(old):
+            gateway.start()
+        yield gateway
+    finally:
+        gateway.kill()
+
+
+def assert_serves(gateway, version, folder):
+    wanted = {"version": version, "members": gateway.cluster.names}
+    wait_for("the gateway's links", lambda: gateway.state().items() >= wanted.items())
+    (sent := folder / "sent").write_bytes(os.urandom(100_000))
+    gateway.front.sftp("n1", f"put {sent} through\nget through {folder}/received\n")
+    assert (folder / "received").read_bytes() == sent.read_bytes()
+
+
 def assert_versions(cluster, upgraded):
     status = cluster.status()
-    wanted = [__version__ if name in upgraded else VERSIONS[RELEASED_0_5] for name in cluster.names]
+    wanted = [__version__ if name in upgraded else LATEST_VERSION for name in cluster.names]
     assert [member["version"] for member in status["members"]] == wanted
-    assert status["feature_level"] == (CURRENT.newest if upgraded == cluster.names else RELEASE_0_5)
+    assert status["feature_level"] == (CURRENT.newest if upgraded == cluster.names else RELEASE_0_6)
 
 
 @pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2})
-def test_a_cluster_of_0_5_0_is_rolled_back_and_upgraded_with_its_features(old, site, tmp_path):
-    with released_commands(old, RELEASED_0_5):
+def test_a_cluster_of_0_6_0_is_rolled_back_and_upgraded_with_its_features(old, site, gateway, tmp_path):
+    with released_commands(old):
         (exported := tmp_path / "cluster.yaml").write_bytes(old.run("export").stdout)
     records = old.run("audit", "export").stdout
 
-    restart(old, "n1", signal.SIGTERM)
+    with uploading(old, tmp_path):
+        restart(old, "n1", signal.SIGTERM, copies=False)
     assert_versions(old, ["n1"])
-    assert f"feature level {RELEASE_0_5}, and {CURRENT.newest} once " in old.run("status").stdout.decode()
+    assert_serves(gateway, LATEST_VERSION, tmp_path)
+    assert f"feature level {RELEASE_0_6}, and {CURRENT.newest} once " in old.run("status").stdout.decode()
     site.use("mixed")
 
-    restart(old, "n1", signal.SIGTERM, release=RELEASED_0_5)
+    restart(old, "n2", signal.SIGKILL, copies=False)
+    assert_versions(old, ["n1", "n2"])
+
+    with uploading(old, tmp_path):  # the rollback, before the last host
+        restart(old, "n2", signal.SIGKILL, released=True, copies=False)
+        restart(old, "n1", signal.SIGTERM, released=True, copies=False)
     assert_versions(old, [])
     site.sendings.download("n1")
-    restart(old, "n2", signal.SIGKILL, copies=False)
+    wait_for("equal states", lambda: agree(old))
+
+    restart(old, "n2", signal.SIGTERM, copies=False)
     restart(old, "n3", signal.SIGTERM, copies=False)
     assert_versions(old, ["n2", "n3"])
 
@@ -200,10 +232,15 @@ def test_a_cluster_of_0_5_0_is_rolled_back_and_upgraded_with_its_features(old, s
         old.wait_upgraded()
     assert_versions(old, old.names)
     site.use("upgraded")
+    assert_serves(gateway, LATEST_VERSION, tmp_path)
+    gateway.kill()
+    gateway.start()
+    assert_serves(gateway, __version__, tmp_path)
 
     transfers = listed(old, "transfer", "list", "--user", USER, "--name", "released.done")["transfers"]
     assert [transfer["delivery"] for transfer in transfers] == ["done"], "it was uploaded under the former name"
     assert listed(old, "apply", "-f", str(exported), "--prune")["changes"] == []
     assert old.run("audit", "export").stdout.startswith(records) and b'"publish"' in records
     old.run("audit", "verify")
-    assert not [log.name for log in old.folder.glob("*.log") if "Traceback" in log.read_text()]
+    logs = [*tmp_path.glob("*.log"), *old.folder.glob("*.log")]
+    assert not [log.name for log in logs if "Traceback" in log.read_text()]
