@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.coordination import routing
+from raftmft.coordination.swim import ActivityReport
 
 Timings = Mapping[str, float]
 """New values by their path below `raftmft`: a constant (`node.chunks.sweep.PAUSE_S`), or a field of a dataclass
@@ -134,7 +135,7 @@ def _check(path: str) -> None:
 
 def _route_by_sessions(router: Any, route: Any, members: Any, loads: Any, *more: Any) -> str | None:
     """Only the number of sessions counts, because CPU use and idleness depend on what else the machine runs."""
-    loads = {member: replace(load, cpu=0.0, activity=None) for member, load in loads.items()}
+    loads = {member: replace(load, cpu=0.0, activity=ActivityReport()) for member, load in loads.items()}
     return route(router, members, loads, *more)
 
 
