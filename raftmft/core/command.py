@@ -185,6 +185,24 @@ class Attrs:
 
 
 @immutable
+class Proof:
+    """The signed evidence of an AS2 message or MDN.
+
+    For a message, `data` is the header of the signed part with its blank line. For an MDN, it is the MIME file.
+
+    `certificate` is the signer's, in DER, or empty. Only a message has a separate `signature`. `is_canonical` means
+    that the sender has signed the part with CRLF line ends, but sent it with LF. `is_base64` means that we have
+    encoded the stored body before signing it.
+    """
+
+    data: bytes = b""
+    certificate: bytes = b""
+    signature: bytes = b""
+    is_canonical: bool = False
+    is_base64: bool = False
+
+
+@immutable
 class Verdict:
     """The result of inspecting an upload.
 

@@ -35,6 +35,7 @@ from raftmft.core.links.sendings.commands import *
 from raftmft.core.machine.commands import *
 from raftmft.core.mail.commands import *
 from raftmft.core.members.commands import *
+from raftmft.core.old_logs.commands import *
 from raftmft.core.pulls.commands import *
 from raftmft.core.recalls.commands import *
 from raftmft.core.renaming.commands import *

@@ -4,7 +4,7 @@ At run time they are plain dictionaries. Members compare encoded outcomes (machi
 order and the conditions under which they appear are replicated behavior.
 """
 
-from typing import Any, NotRequired, TypedDict
+from typing import Any, NamedTuple, NotRequired, TypedDict
 
 
 class NoValue(TypedDict):
@@ -44,7 +44,7 @@ class RevokedValue(TypedDict, total=False):
 
 
 class OverwriteValue(TypedDict, total=False):
-    """From feature level 13, the name of the nonempty file that an upload replaces (fs/overwrites.py)."""
+    """From feature level 13, the name of the nonempty file that an upload replaces (fs/attempts.py)."""
 
     parent: int
     name: bytes
@@ -216,3 +216,20 @@ class IgnoreValue(TypedDict):
     """The number of failures that have changed."""
 
     failures: int
+
+
+class Overwrite(NamedTuple):
+    """An unfinished overwrite (fs/attempts.py).
+
+    `writer` is the session that still has the upload open, or 0. `fingerprint` identifies the first bytes of the new
+    content, and is empty if they are not known.
+    """
+
+    writer: int
+    hides_size: bool
+    fingerprint: bytes
+    since_ms: int = 0
+    upload: int = 0
+    """The upload that has begun it, or 0 if its sender is not known."""
+    is_foreign: bool = False
+    """Whether it is another user's."""

@@ -11,7 +11,8 @@ from typing import Protocol
 from blake3 import blake3
 
 from raftmft.core.as2.arrivals import KNOWN
-from raftmft.core.as2.commands import Arrival, Proof
+from raftmft.core.as2.commands import Arrival
+from raftmft.core.command import Proof
 from raftmft.core.fs.namespace import FILE_MODE
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code

@@ -24,7 +24,7 @@ from contextlib import suppress
 from dataclasses import replace
 from enum import Enum, auto
 
-from raftmft.core.fs.overwrites import Overwrite
+from raftmft.core.values import Overwrite
 from raftmft.errors import RaftmftError
 from raftmft.files.errors import CannotResume, FileError, Reason
 from raftmft.files.handles import WriteMode

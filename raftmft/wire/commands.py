@@ -25,9 +25,9 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from raftmft.core.as2.commands import Arrival, Proof
+from raftmft.core.as2.commands import Arrival
 from raftmft.core.audit.commands import FailedOperation
-from raftmft.core.command import Verdict
+from raftmft.core.command import Proof, Verdict
 from raftmft.core.commands import COMMANDS, Attrs, Command, CommandId, Envelope, MemberSpec, ResumableSpec, UploadTarget
 from raftmft.core.fs.commands import ArchivedFile, Precondition
 from raftmft.core.links.commands import Addressee

@@ -317,7 +317,7 @@ def test_modules_have_no_import_cycles() -> None:
 
 def test_folders_have_no_import_cycles() -> None:
     """A core domain's commands.py and tables.py import only base modules, so that any folder may import them.
-    A feature's feature.py is above all its folders.
+    A feature's feature.py is above all its folders. Each module of old_logs has its own place among the domains.
     """
     base = {"raftmft.immutable", *(f"raftmft.core.{name}" for name in ("command", "layout", "manifest", "values"))}
     imported = graph()
@@ -327,7 +327,7 @@ def test_folders_have_no_import_cycles() -> None:
     def folder(module: str) -> str:
         path = ROOT.parent / module.replace(".", "/")
         is_separate = path.is_dir() or module.count(".") < 3 or module in declarations or path.name == "feature"
-        return module if is_separate else module.rpartition(".")[0]
+        return module if is_separate or path.parent.name == "old_logs" else module.rpartition(".")[0]
 
     folders: dict[str, set[str]] = {}
     for module, below in imported.items():

@@ -2,27 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Command, Frees, InPlan, TypedCommand, Verdict, command
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Command, Frees, InPlan, Proof, TypedCommand, Verdict, command
 from raftmft.core.manifest import Manifest
 from raftmft.core.values import InspectedValue
 from raftmft.immutable import immutable
-
-
-@immutable
-class Proof:
-    """For a message, `data` is the header of the signed part with its blank line. For an MDN, it is the MIME file.
-
-    `certificate` is the signer's, in DER, or empty. Only a message has a separate `signature`. `is_canonical` means
-    that the sender has signed the part with CRLF line ends, but sent it with LF. `is_base64` means that we have
-    encoded the stored body before signing it.
-    """
-
-    data: bytes = b""
-    certificate: bytes = b""
-    signature: bytes = b""
-    is_canonical: bool = False
-    is_base64: bool = False
-
 
 ANY_VERSION = -1
 
@@ -106,22 +89,9 @@ class As2Sending(Command):
     signed: Proof
 
 
-@command(1090, RELEASE_0_5, Frees.RARELY)
-class As2Verdict(Command):
-    """Sets an outgoing message with this `mic` to CONFIRMED, SENT or FAILED. A delivery is never undone. Value: the
-    message's `state`.
-    """
-
-    message: int
-    mic: str
-    state: str
-    detail: str = ""
-    mdn: Proof | None = None
-
-
 @command(1135, RELEASE_0_6, Frees.RARELY)
 class As2Outcome(Command):
-    """Replaces As2Verdict. `outcome` is what one reply or MDN proves about the attempt with this number of `repeats`.
+    """Records a result. `outcome` is what one reply or MDN proves about the attempt with this number of `repeats`.
 
     An MDN whose outcome is unknown is kept in `slot` (sending.py). Without a `state`, nothing else changes. Value: {}.
     """

@@ -13,11 +13,10 @@ import hashlib
 import re
 from typing import Any, NamedTuple
 
-from raftmft.core.as2.commands import Proof
 from raftmft.core.as2.proofs import MDN, SIGNED_PART, ProofStore
 from raftmft.core.audit.kinds import AS2
 from raftmft.core.audit.query import END
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_6
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Proof
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.options import AS2_KEEP_CONTENT_KEY
 from raftmft.core.retention.enforcement.policies import Policies

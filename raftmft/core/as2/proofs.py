@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import astuple
 
-from raftmft.core.as2.commands import Proof
+from raftmft.core.command import Proof
 from raftmft.core.manifest import Manifest
 from raftmft.core.state import State
 

@@ -14,9 +14,9 @@ from collections.abc import Callable
 from typing import Any
 
 from raftmft.core.as2 import messages as as2
-from raftmft.core.as2.commands import As2Outcome, As2Sending, As2Settle, As2Verdict, Proof
-from raftmft.core.as2.messages import CONFIRMED, DELIVERED, FAILED, OUT, SENDING, SENT, As2Message, Body, MessageStore
-from raftmft.core.command import Handlers
+from raftmft.core.as2.commands import As2Outcome, As2Sending, As2Settle
+from raftmft.core.as2.messages import DELIVERED, FAILED, OUT, SENDING, SENT, As2Message, Body, MessageStore
+from raftmft.core.command import Handlers, Proof
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.destinations.names import CONNECTION
@@ -33,7 +33,6 @@ class Sending:
         self._on_verdict = on_verdict
         self.handlers: Handlers = {
             As2Sending: self._begin,
-            As2Verdict: self._verdict,
             As2Outcome: self._outcome,
             As2Settle: self._settle,
         }
@@ -81,17 +80,6 @@ class Sending:
             progress = json.dumps([message.message_id, {}])
             self._events.save_progress(EventProgress(event.id, event.turn, f"push {progress}"))
         return {"message": message.id, "state": message.state}
-
-    def _verdict(self, command: As2Verdict) -> dict[str, Any]:
-        message = self._messages.get(command.message)
-        if message is None or message.direction != OUT or command.state not in (*DELIVERED, FAILED):
-            raise Refuse(Code.NOT_FOUND, "there is no such outgoing message")
-        if message.mic != command.mic:
-            raise Refuse(Code.STALE_COMMAND, "the message was sent again with another MIC")
-        if message.state not in DELIVERED or (message.state, command.state) == (SENT, CONFIRMED):
-            message = self._messages.set_state(message, command.state, command.detail, command.mdn)
-            self._on_verdict(message)
-        return {"state": message.state}
 
     def _outcome(self, command: As2Outcome) -> dict[str, Any]:
         store = self._messages

@@ -1,4 +1,4 @@
-"""Upload attempts that have not finished, from feature level 14. overwrites.py serves the earlier levels.
+"""Upload attempts that have not finished. Below feature level 14, old_logs/overwrites.py stores them.
 
 A client that resumes takes the size of whatever file has the name for its progress. The cluster therefore keeps one row
 for each name and *sender*: a user, a host, and a protocol with the client's software. The row of an overwrite is
@@ -14,11 +14,10 @@ committed before its open is acknowledged, and that of a new name when the uploa
 from __future__ import annotations
 
 from raftmft.core.fs.commands import NoteOverwrite
-from raftmft.core.fs.overwrites import Overwrite, check_note
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS, EXPIRE_AT_ONCE
 from raftmft.core.protocols import FTPS, HTTPS, PULL
 from raftmft.core.state import State
-from raftmft.core.values import NoValue
+from raftmft.core.values import NoValue, Overwrite
 
 GUARD_MS = 7 * EXPIRE_AFTER_MS
 MAX_SENDERS = 16
@@ -101,7 +100,6 @@ class UploadAttempts:
 
     def note(self, command: NoteOverwrite) -> NoValue:
         """Applies NoteOverwrite."""
-        check_note(self._state, command)
         self._put(command)
         return {}
 

@@ -50,27 +50,6 @@ class OpenRead(TypedCommand[OpenValue]):
     path: Path
 
 
-@command(36, BASELINE, Frees.NEVER)
-class RecordOpens(TypedCommand[NoValue]):
-    """Records opens for reading that `member` has already answered, because `audit.opens` is relaxed.
-
-    Each item of `opens` is (number, session, user, address, file, version, path, size, digest, at), oldest first.
-    `number` is the member's sequence number for such opens, and ensures that each is recorded only once. `at` is the
-    Raft index of the state that was read. No open that is recorded later reads a state older than `reads_from`.
-    """
-
-    member: str
-    opens: tuple[tuple[int, int, str, str, int, int, str, int, str, int], ...]
-    reads_from: int
-
-
-@command(31, BASELINE, Frees.ENDS_READS)
-class ReadEnd(TypedCommand[NoValue]):
-    """Records a batch of finished reads in the audit log. Each is (session, open, bytes_read, digest_ok)."""
-
-    ends: tuple[tuple[int, int, int, bool], ...]
-
-
 @command(172, EVENT_ORDER, Frees.ENDS_READS)
 class ReadReport(TypedCommand[NoValue]):
     """Records a batch of finished reads in the audit log, with the details that identify complete downloads.
@@ -83,9 +62,10 @@ class ReadReport(TypedCommand[NoValue]):
 
 @command(450, RELEASE_0_4, Frees.ENDS_READS)
 class RecordReads(TypedCommand[NoValue]):
-    """RecordOpens and a following ReadReport in one entry.
+    """Records opens that `member` has already answered, followed by `ends` as in ReadReport.
 
-    Each item of `opens` begins with the member's sequence number. `journals` has the position that these opens reach in
+    Each item of `opens` begins with the member's sequence number, which ensures that it is recorded only once. No open
+    that is recorded later reads a state older than `reads_from`. `journals` has the position that these opens reach in
     each open journal.
     """
 
@@ -499,7 +479,7 @@ class ArchiveEnded(TypedCommand[NoValue]):
 
 @command(460, RELEASE_0_4, Frees.NEVER)
 class NoteOverwrite(TypedCommand[NoValue]):
-    """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py)."""
+    """Records that a session is replacing a version of a file, unless the file has changed (attempts.py)."""
 
     session: int
     parent: int

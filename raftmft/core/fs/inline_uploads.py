@@ -244,7 +244,7 @@ class InlineUploads:
         if prepared is None:
             return {}
         target = prepared.target
-        self._uploads.overwrites.note(
+        self._uploads.note_overwrite(
             NoteOverwrite(command.session, target.parent, target.name, target.file, target.base, True, b"")
         )
         return {"target": list(astuple(target)), "most": prepared.max_size}

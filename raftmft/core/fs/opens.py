@@ -2,8 +2,8 @@
 
 By default, an open is one log entry (OpenRead), so it is resolved, pinned and recorded before the client gets an
 answer. Its ID is the Raft index of that entry. If `audit.opens` is relaxed or journaled, opens are *deferred*: the
-member answers from its own state after a read barrier, and records its opens in batches within a second (RecordReads,
-or RecordOpens below feature level 13). The ID of such an open is the negated sequence number that the member gave it.
+member answers from its own state after a read barrier, and records its opens in batches within a second (RecordReads).
+The ID of such an open is the negated sequence number that the member gave it.
 
 Which content may be deleted depends on the oldest state that is still being read (node/chunks/sweep.py). A recorded
 open stores the Raft index of that state in `at`. For opens that are not recorded yet, each member has a watermark,
@@ -30,7 +30,7 @@ from raftmft.core.audit.kinds import AS_OF_INDEX
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs import downloads
-from raftmft.core.fs.commands import DeferredOpen, EndedRead, OpenRead, ReadEnd, ReadReport, RecordOpens, RecordReads
+from raftmft.core.fs.commands import DeferredOpen, EndedRead, OpenRead, ReadReport, RecordReads
 from raftmft.core.fs.namespace import FILE, Namespace, entry_of, not_found
 from raftmft.core.fs.open_journals import OpenJournals
 from raftmft.core.fs.ranges import Range
@@ -94,8 +94,6 @@ class Opens:
         self.journals = OpenJournals(state, audit, self._record_replayed)
         self.handlers: Handlers = {
             OpenRead: self.open,
-            ReadEnd: self.read_end,
-            RecordOpens: self.record,
             ReadReport: self.report,
             RecordReads: self.record_reads,
             **self.journals.handlers,
@@ -145,7 +143,7 @@ class Opens:
             value["size"],
             value["digest"],
             at,
-            self._label(who.user, path) or "",
+            self.label(who.user, path) or "",
             now_ms if self._options.opens_are_journaled else 0,
         )
 
@@ -181,19 +179,13 @@ class Opens:
             session=session,
             size=value["size"],
             digest=digest,
-            target=self._label(user, path),
+            target=self.label(user, path),
             outcome=outcome,
         )
         return index, session, member, user, address, value["file"], path, digest, value["version"], index
 
-    def record(self, command: RecordOpens) -> NoValue:
-        """Records opens that were already answered, each only once, and advances the member's watermark."""
-        opens = [(one[0], (*one[1:], self._label(one[2], one[6]) or "", 0)) for one in command.opens]
-        self._insert(self._record_deferred(command.member, opens, command.reads_from))
-        return {}
-
     def record_reads(self, command: RecordReads) -> NoValue:
-        """Like `record` followed by `report`. Most small downloads begin and end in one batch, and need no row."""
+        """Applies RecordReads. Most small downloads begin and end in one batch, and need no row."""
         rows = self._record_deferred(command.member, command.opens, command.reads_from)
         self.journals.advance(command.journals)
         ending = {end[:2] for end in command.ends}
@@ -201,24 +193,20 @@ class Opens:
         self._report(command.ends, {(row[1], row[0]): row for row in rows if (row[1], row[0]) in ending})
         return {}
 
-    def read_end(self, command: ReadEnd) -> NoValue:
-        """Records how reads ended. A read that is not open is skipped, because its end has already been recorded."""
-        if len(command.ends) > MAX_READ_ENDS:
-            raise Refuse(Code.INVALID, f"at most {MAX_READ_ENDS} ends of reads at once")
-        for session, number, size, is_ok in command.ends:
-            row = self._state.db.execute(
-                f"SELECT {_COLUMNS} FROM opens WHERE session = ? AND id = ?", (session, number)
-            ).fetchone()
-            if row is not None:
-                self._end(row, size=max(0, size), outcome="ok" if is_ok else "failed")
-        return {}
-
     def report(self, command: ReadReport) -> NoValue:
-        """Like `read_end`, but only a read that completes a download has the outcome "ok"."""
+        """Records how reads ended, and skips those that are not open. Only a complete download has the outcome "ok"."""
         self._report(command.ends, {})
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
+    def end(self, session: int, number: int, size: int, outcome: str) -> None:
+        """Ends an open without judging whether it completes a download. Does nothing if it has ended already."""
+        row = self._state.db.execute(
+            f"SELECT {_COLUMNS} FROM opens WHERE session = ? AND id = ?", (session, number)
+        ).fetchone()
+        if row is not None:
+            self._end(row, size=size, outcome=outcome)
+
     def leave(self, session: int) -> None:
         """Marks the opens of a session that has ended. Its member is alive and will still report how they ended."""
         self._state.db.execute("UPDATE opens SET left_ms = ? WHERE session = ?", (max(1, self._state.now_ms), session))
@@ -382,7 +370,8 @@ class Opens:
             "attrs": attrs,
         }
 
-    def _label(self, user: str, path: str) -> str | None:
+    def label(self, user: str, path: str) -> str | None:
+        """Returns where a path of the user is stored, for the audit log, or None if the user has only a home."""
         profile = self._namespace.profiles.get(user)
         if profile is None or not (profile.view.depth or profile.view.mounts[()].folder):
             return None

@@ -146,7 +146,7 @@ _RESUMABLE = (
 )
 
 _OVERWRITES = (
-    # See overwrites.py. Removing a file's last name also changes its version.
+    # See old_logs/overwrites.py. Removing a file's last name also changes its version.
     "CREATE TABLE overwrites (file INTEGER NOT NULL, uid INTEGER NOT NULL, PRIMARY KEY (file, uid)) WITHOUT ROWID",
     "CREATE INDEX overwrites_by_user ON overwrites (uid)",
     "CREATE TRIGGER overwrite_begun AFTER INSERT ON uploads WHEN new.file > 0 AND new.truncate "

@@ -31,7 +31,6 @@ from raftmft.core.fs.clients import Clients
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload, NoteOverwrite
 from raftmft.core.fs.granted_directories import check_file_place
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
-from raftmft.core.fs.overwrites import Overwrites
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.private_paths import check_target
 from raftmft.core.identity.access.permissions import Principal, session_of, writer
@@ -40,12 +39,14 @@ from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
 from raftmft.core.levels import AUTOMATION, ENCRYPTION, RELEASE_0_4, RELEASE_0_5, WEB_ACCESS
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
+from raftmft.core.old_logs.overwrites import Overwrites
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import BeginValue, NoValue, OverwriteValue, PublishValue
 
+MAX_FINGERPRINT_BYTES = 64
 MAX_UPLOADS_PER_SESSION = 1024
 MAX_SOURCES_PER_UPLOAD = 256
 NOT_BY_VISITOR = "NOT EXISTS (SELECT 1 FROM sessions s WHERE s.id = uploads.session AND s.source GLOB 'link:*')"
@@ -99,13 +100,20 @@ class Uploads:
             BeginUpload: self.begin,
             Checkpoint: self.checkpoint,
             EndUpload: self.end,
-            NoteOverwrite: lambda command: self.overwrites.note(command),
+            NoteOverwrite: self.note_overwrite,
         }
 
     @property
     def overwrites(self) -> UploadAttempts | Overwrites:
         """The store of unfinished overwrites at the current feature level."""
         return self.attempts if self._settings.level >= RELEASE_0_5 else self.old_overwrites
+
+    def note_overwrite(self, command: NoteOverwrite) -> NoValue:
+        """Applies NoteOverwrite."""
+        writer(self._state, command.session)
+        if len(command.fingerprint) > MAX_FINGERPRINT_BYTES:
+            raise Refuse(Code.INVALID, "the fingerprint is too long")
+        return self.overwrites.note(command)
 
     def _partial_displaced(self, uid: int, parent: int, name: bytes, upload: int) -> None:
         if self._settings.level >= RELEASE_0_5:

@@ -20,7 +20,7 @@ from typing import Any
 
 from raftmft.core.command import RELEASE_0_5, Handlers
 from raftmft.core.identity.access.catalog import Catalog
-from raftmft.core.identity.commands import Guessed, SecretsRefused
+from raftmft.core.identity.commands import SecretsRefused
 from raftmft.core.identity.credentials.bans import AUTOMATIC_ACTOR, Bans, covers, parse_host, parse_network
 from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
 from raftmft.core.identity.known_networks import KnownNetworks
@@ -49,7 +49,7 @@ def delay_after_ms(failures: int) -> int:
 
 
 class BruteForceProtection:
-    """Applies Guessed and ConfigSet. A node calls `delay_ms` before it checks a password."""
+    """Applies SecretsRefused and ConfigSet. A node calls `delay_ms` before it checks a password."""
 
     def __init__(self, state: State, catalog: Catalog, options: Options, bans: Bans) -> None:
         self._state = state
@@ -57,7 +57,7 @@ class BruteForceProtection:
         self._options = options
         self._bans = bans
         self._catalog = catalog
-        self.handlers: Handlers = {ConfigSet: self.set_option, Guessed: self.guessed, SecretsRefused: self._refused}
+        self.handlers: Handlers = {ConfigSet: self.set_option, SecretsRefused: self._refused}
         self.known = KnownNetworks(state, catalog)
 
     def network_of(self, address: str) -> str:
@@ -118,13 +118,6 @@ class BruteForceProtection:
         return self.network_of(address) or str(parse_host(address)), clipped(user, 64)
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def guessed(self, command: Guessed) -> dict[str, Any]:
-        """Counts failed logins, and bans each network that reaches the threshold."""
-        self.sweep()
-        for address, user in command.attempts:
-            self.fail(address, user)
-        return {}
-
     def _refused(self, command: SecretsRefused) -> dict[str, Any]:
         self.sweep()
         for attempt in command.attempts:

@@ -48,14 +48,6 @@ class UserSet(Command):
     actor: str = ""
 
 
-@command(12, BASELINE)
-class UserRemove(Command):
-    """Removes a user, their home and its contents, and ends their sessions. Value: {"sessions": [ids]}."""
-
-    name: str
-    actor: str = ""
-
-
 @command(13, BASELINE)
 class UserKeyAdd(Command):
     """Adds an OpenSSH public key line, which may start with restrictions. Value: {"fingerprint": "SHA256:..."}."""
@@ -202,16 +194,12 @@ class SessionKill(Command):
     actor: str = ""
 
 
-@command(123, SHARING)
-class Guessed(Command):
-    """Reports failed logins, as (address, user) pairs, to brute-force protection. Value: {}."""
-
-    attempts: tuple[tuple[str, str], ...]
-
-
 @command(965, RELEASE_0_5, Frees.NEVER)
 class SecretsRefused(Command):
-    """Like Guessed, with (address, user, fingerprint, times). Each item counts once, unless it is a repetition."""
+    """Reports failed logins to brute-force protection. Value: {}.
+
+    Each is (address, user, fingerprint, times), and counts once, unless it is a repetition.
+    """
 
     attempts: tuple[tuple[str, str, bytes, int], ...]
 

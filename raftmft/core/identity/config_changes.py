@@ -32,7 +32,7 @@ from raftmft.core.identity.access.fields import (
     needs_level_7,
     told,
 )
-from raftmft.core.identity.commands import Arrange, PasswordChange, UserRemove
+from raftmft.core.identity.commands import Arrange, PasswordChange
 from raftmft.core.identity.import_records import IMPORT, apply_import
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
@@ -316,7 +316,7 @@ class ConfigChanges:
         db = self._state.db
         self._check_empty(kind, name, force)
         if kind == USER:
-            self._ended += self._users.remove(UserRemove(name, actor))["sessions"]
+            self._ended += self._users.remove(name, actor)["sessions"]
             return
         if kind == FOLDER:
             self._namespace.remove_tree(self._root(kind, name))

@@ -36,7 +36,7 @@ from raftmft.core.identity.access.fields import (
 )
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.identity.admins.tokens import MANAGER
-from raftmft.core.identity.commands import SessionKill, UserRemove
+from raftmft.core.identity.commands import SessionKill
 from raftmft.core.lookups import Key, Lookup, key_of, scope_of
 from raftmft.core.outcome import Code
 from raftmft.core.settings import ClusterSettings
@@ -93,8 +93,6 @@ class Managers:
             if (part := self.part_of(command.actor)) is not None:
                 if not isinstance(command, SessionKill):
                     self._require(part, command.name)
-                    if isinstance(command, UserRemove):
-                        self.check_removal(part, command.name)
                 elif not self.has(part, session_of(self._state, command.session).user):
                     raise Refuse(Code.NO_SESSION, "there is no such session")
             return handler(command)

@@ -19,7 +19,7 @@ from raftmft.core.identity.access import removed_senders
 from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.access.fields import EMAIL, USER, Fields
 from raftmft.core.identity.account_names import AccountNames
-from raftmft.core.identity.commands import UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
+from raftmft.core.identity.commands import UserAdd, UserKeyAdd, UserKeyRemove, UserSet
 from raftmft.core.identity.credentials.key_restrictions import KeyRestrictions, parse_key_line
 from raftmft.core.identity.managers import remember_groups
 from raftmft.core.identity.sessions import Ids, Sessions
@@ -120,7 +120,6 @@ class Users:
         self.handlers: Handlers = {
             UserAdd: self.add,
             UserSet: self.set,
-            UserRemove: self.remove,
             UserKeyAdd: self.add_key,
             UserKeyRemove: self.remove_key,
         }
@@ -215,9 +214,9 @@ class Users:
             ended += self.end_sign_ins(user.uid, "user disabled" if command.enabled is False else "password changed")
         return {"sessions": ended} if ended else {}
 
-    def remove(self, command: UserRemove) -> dict[str, Any]:
+    def remove(self, name: str, actor: str) -> dict[str, Any]:
         """Ends the user's sessions, and removes the user and their home. Files that they uploaded to folders remain."""
-        user = self._known(command.name)
+        user = self._known(name)
         db = self._state.db
         sessions = self._sessions.end_all_of(user.uid, "user removed")
         self._sessions.forget_last_login(user.uid)
@@ -238,7 +237,7 @@ class Users:
         for table in ("terms", "grants"):
             profiles.catalog.rows(f"DELETE FROM {table} WHERE kind = ? AND name = ?", USER, user.name)
         profiles.forget(user.name)
-        self._audit.admin(f"user remove {user.name}", actor=command.actor)
+        self._audit.admin(f"user remove {user.name}", actor=actor)
         return {"sessions": sessions}
 
     def add_key(self, command: UserKeyAdd) -> dict[str, Any]:

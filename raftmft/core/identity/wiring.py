@@ -9,7 +9,7 @@ from raftmft.core.identity.admins.sign_ins import SignIns
 from raftmft.core.identity.admins.tokens import AdminTokens
 from raftmft.core.identity.api_keys import ApiKeys
 from raftmft.core.identity.brute_force import BruteForceProtection
-from raftmft.core.identity.commands import SessionKill, UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
+from raftmft.core.identity.commands import SessionKill, UserAdd, UserKeyAdd, UserKeyRemove, UserSet
 from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.credentials.bans import Bans
 from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, UserTotp
@@ -31,7 +31,6 @@ from raftmft.core.wiring import Context, combine
 _FOR_MANAGERS = (
     UserAdd,
     UserSet,
-    UserRemove,
     UserKeyAdd,
     UserKeyRemove,
     UserTotp,

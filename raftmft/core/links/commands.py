@@ -172,21 +172,18 @@ class ShareLinkWrongPassword(ShareLinkTried):
     fingerprint: bytes
 
 
-@command(306, WEB_ACCESS, Frees.NEVER)
-class ShareLinkCodeIssue(Command):
-    """Stores the hash of a code that `member` is about to send to one of the link's addresses. Value: {}."""
+@command(572, RELEASE_0_4, Frees.NEVER)
+class ShareLinkCodeSend(Command):
+    """Stores the hash of a code for one of the link's addresses, and queues the message. Value: {}.
+
+    `sealed` has the code itself.
+    """
 
     link: int
     member: str
     address: str
     email: str
     code_hash: str
-
-
-@command(572, RELEASE_0_4, Frees.NEVER)
-class ShareLinkCodeSend(ShareLinkCodeIssue):
-    """Like ShareLinkCodeIssue, and queues the message, for which `sealed` has the code. Value: {}."""
-
     sealed: bytes = b""
 
 

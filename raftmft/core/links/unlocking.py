@@ -17,7 +17,6 @@ from typing import Any
 from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.links.commands import (
-    ShareLinkCodeIssue,
     ShareLinkCodeRedeem,
     ShareLinkCodeSend,
     ShareLinkTried,
@@ -63,7 +62,6 @@ class Unlocking:
             ShareLinkTry: self._try,
             ShareLinkTried: self._tried,
             ShareLinkWrongPassword: self._tried,
-            ShareLinkCodeIssue: self._issue,
             ShareLinkCodeSend: self._send,
             ShareLinkCodeRedeem: self._redeem,
         }
@@ -103,7 +101,8 @@ class Unlocking:
             self._wrong(link, command, "wrong password")
         return {}
 
-    def _issue(self, command: ShareLinkCodeIssue) -> dict[str, Any]:
+    def issue(self, command: ShareLinkCodeSend) -> None:
+        """Stores the hash of a code, if the limits allow one."""
         link = self._records.usable(command.link)
         db = self._state.db
         now_ms = self._state.access_ms
@@ -118,10 +117,9 @@ class Unlocking:
             (link.uid, max(now_ms, self._mail_busy_ms(link.uid)) + MAIL_EVERY_MS),
         )
         self._record(link, command, f"link {link.id}: code requested for {command.email}")
-        return {}
 
     def _send(self, command: ShareLinkCodeSend) -> dict[str, Any]:
-        self._issue(command)
+        self.issue(command)
         self._mail.limits.take(self._mail.limits.of_address(TEMPLATE, command.email))
         link = self._records.usable(command.link)
         self._mail.outbox.add(
@@ -190,7 +188,7 @@ class Unlocking:
             self._refund(link)
 
     def _record(
-        self, link: ShareLink, command: ShareLinkTried | ShareLinkCodeIssue | ShareLinkCodeRedeem, outcome: str
+        self, link: ShareLink, command: ShareLinkTried | ShareLinkCodeSend | ShareLinkCodeRedeem, outcome: str
     ) -> None:
         self._records.record(link, outcome, member=command.member, address=command.address)
 

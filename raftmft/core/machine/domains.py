@@ -41,6 +41,7 @@ from raftmft.core.machine.access_time import move_back_deadlines
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.members.local_failures import LocalFailures
 from raftmft.core.members.wiring import MembersDomain
+from raftmft.core.old_logs.handlers import OldCommands
 from raftmft.core.option_store import Options
 from raftmft.core.pause import RestorePause
 from raftmft.core.pulls.wiring import PullsDomain
@@ -168,6 +169,15 @@ class Domains:
             self.pulls.lookup,
             identity.managers.lookup,
         ]
+        old_commands = OldCommands(
+            identity=identity,
+            opens=fs.opens,
+            events=rules.events,
+            file_actions=actions.file_actions,
+            retention=self.retention,
+            unlocking=self.share_links.unlocking,
+            as2=self.as2,
+        )
 
         # Each command has its handler in exactly one of these, so their order does not matter.
         self._handlers |= combine(
@@ -214,6 +224,7 @@ class Domains:
             self.user_trash,
             self.as2,
             self.renaming,
+            old_commands,
         )
         add_layers(self._handlers, self._layers(identity, web_accounts, rules, inspection, actions))
 

@@ -11,7 +11,6 @@ MAY_END_SESSIONS = (
     c.ConfigSet,
     c.PlanStep,
     c.SessionKill,
-    c.UserRemove,
     c.UserSet,
     c.UserTotp,
     *(kind for kind in c.COMMANDS.values() if kind.feature_level >= WEB_ACCESS),

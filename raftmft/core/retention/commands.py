@@ -35,20 +35,9 @@ class RetentionSet(Command):
     actor: str = ""
 
 
-@command(151, AUTOMATION, Frees.NEVER)
-class RetentionTick(Command):
-    """Advances the retention clock and finds the trees in which work is due.
-
-    Value: {"due": [up to `most` trees that need a RetentionStep], "wait_ms": the time until one may need it}. From
-    feature level 7, the value also has "full": [trees whose kept content exceeds their limit], if there are any.
-    """
-
-    most: int = 100
-
-
 @command(415, RELEASE_0_4, Frees.NEVER)
 class RetentionCheck(Command):
-    """Replaces RetentionTick, which visits every tree. Advances the retention clock and examines up to 100 trees.
+    """Advances the retention clock and examines up to 100 trees.
 
     Value: {"waits": [[tree, the milliseconds until it may need a RetentionStep]], "full": [trees whose kept content
     exceeds their limit]}. Trees without a policy are omitted.

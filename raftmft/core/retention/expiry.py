@@ -17,7 +17,7 @@ from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.core.retention.commands import KeptDrop, RetentionCheck, RetentionStep, RetentionTick, TrashEvict
+from raftmft.core.retention.commands import KeptDrop, RetentionCheck, RetentionStep, TrashEvict
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, TreePolicy
 from raftmft.core.retention.trash import TrashStore
@@ -31,7 +31,7 @@ QUIET_MS = 86_400_000
 
 
 class Expiry:
-    """Applies RetentionTick, RetentionCheck, RetentionStep, TrashEvict and KeptDrop."""
+    """Applies RetentionCheck, RetentionStep, TrashEvict and KeptDrop."""
 
     def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter) -> None:
         self._state = state
@@ -42,29 +42,18 @@ class Expiry:
         self._policies = namespace.gate.policies
         self._rows = self._policies.rows
 
-    def tick(self, command: RetentionTick) -> dict[str, Any]:
-        """Advances the retention clock, and returns the trees in which work is due, longest waiting first."""
-        now = self._policies.clock_ms()
-        policies = self._with_pins(self._policies.all(), now)
-        self._gate.history.advance(policies, now)
-        waits = sorted((self._due_ms(policy, now) - now, policy.tree) for policy in policies)
-        value = {
-            "due": [tree for wait, tree in waits[: command.most] if wait <= 0],
-            "wait_ms": max(0, waits[0][0]) if waits else TICK_MS,
-        }
-        if self._policies.is_level_7 and (full := [policy.tree for policy in policies if _excess(policy) > 0]):
-            value["full"] = full
-        return value
-
     def check(self, command: RetentionCheck) -> dict[str, Any]:
         """Advances the retention clock, and returns when work is due in each of the given trees."""
+        waits_ms, full = self.advance([*filter(None, map(self._policies.get, command.trees[:TREES_AT_ONCE]))])
+        return {"waits": [[tree, max(0, wait_ms)] for tree, wait_ms in waits_ms], "full": full}
+
+    def advance(self, policies: list[TreePolicy]) -> tuple[list[tuple[int, int]], list[int]]:
+        """Advances the retention clock. Returns each tree with the time until work is due, and the full trees."""
         now = self._policies.clock_ms()
-        policies = self._with_pins([*filter(None, map(self._policies.get, command.trees[:TREES_AT_ONCE]))], now)
+        policies = self._with_pins(policies, now)
         self._gate.history.advance(policies, now)
-        return {
-            "waits": [[policy.tree, max(0, self._due_ms(policy, now) - now)] for policy in policies],
-            "full": [policy.tree for policy in policies if _excess(policy) > 0],
-        }
+        waits_ms = [(policy.tree, self._due_ms(policy, now) - now) for policy in policies]
+        return waits_ms, [policy.tree for policy in policies if _excess(policy) > 0]
 
     def changed(self, old: TreePolicy, new: TreePolicy) -> None:
         """Starts the restorable period for existing files if the new policy deletes files sooner than the old one."""

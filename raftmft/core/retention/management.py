@@ -51,10 +51,9 @@ class Retention:
         self._rows = self.policies.rows
         self.keepers = Keepers(state, self.policies, audit)
         self.trash_store = TrashStore(state, namespace, browser, partials, uploads, audit)
-        self._expiry = expiry = Expiry(state, namespace, self.trash_store, audit)
+        self.expiry = expiry = Expiry(state, namespace, self.trash_store, audit)
         self.handlers: Handlers = {
             c.RetentionSet: self._set,
-            c.RetentionTick: expiry.tick,
             c.RetentionStep: expiry.step,
             c.RetentionCheck: expiry.check,
             c.HoldAdd: self._hold,
@@ -109,7 +108,7 @@ class Retention:
         if new.terms != old.terms:
             self.keepers.forget(new.path)
         self.policies.put(new)
-        self._expiry.changed(old, new)
+        self.expiry.changed(old, new)
         self._namespace.gate.history.policy_changed(new)
         return {"done": True}
 

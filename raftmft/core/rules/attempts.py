@@ -7,7 +7,7 @@ from collections.abc import Callable
 from raftmft.core.audit.kinds import ACTION, DROPPED, GAVE_UP, ON_FAILURE, RETRYING, SUCCEEDED, ActionResult, ActionStep
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EXPECTED_FILES, Handlers
-from raftmft.core.rules.commands import EventAttempt, EventRetry, EventStep
+from raftmft.core.rules.commands import EventAttempt, EventRetry
 from raftmft.core.rules.events import DONE, Event, Events
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.settings import ClusterSettings
@@ -36,7 +36,7 @@ class EventAttempts:
         state = SUCCEEDED if not command.error else RETRYING if command.delay_ms else GAVE_UP
         file = self._events.with_result(event, command.result)
         self.record(file or event, command.action, ActionResult(state, command.answer))
-        return self._events.step(EventStep(event.id, event.turn, command.error, command.delay_ms), command.result)
+        return self._events.step(event.id, event.turn, command.error, command.delay_ms, result=command.result)
 
     def record(self, event: Event, action: str, result: ActionResult) -> None:
         """Records an attempt at the event's current step. The event's file is the one that the step works on."""

@@ -40,23 +40,12 @@ class Happened(Command):
     user: str = ""
 
 
-@command(132, AUTOMATION)
-class EventStep(Command):
-    """Reports the result of the action that was started in the event's `turn`. Value: {}.
+@command(245, EXPECTED_FILES)
+class EventAttempt(Command):
+    """Reports the result of the action that was started in the event's `turn`, and audits the attempt. Value: {}.
 
     After an `error`, the action is retried in `delay_ms`, or the event fails if that is 0. The command is rejected as
     STALE_COMMAND if the turn is over.
-    """
-
-    event: int
-    turn: int
-    error: str = ""
-    delay_ms: int = 0
-
-
-@command(245, EXPECTED_FILES)
-class EventAttempt(Command):
-    """Like EventStep, which it supersedes at level 10, but also writes the attempt to the audit log. Value: {}.
 
     `action` and `answer` are those of ActionStep and ActionResult (audit/kinds.py), and must not contain secrets. The
     action worked on the result of step `result` (counted from 1), or on the event's file if that is 0.

@@ -22,7 +22,7 @@ from raftmft.core.option_store import Options
 from raftmft.core.options import LINK_MAIL_KEY, QUEUE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.rules import detached, retries
-from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake, EventStep
+from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake
 from raftmft.core.rules.destinations.store import DestinationStore
 from raftmft.core.rules.event import Event as Event
 from raftmft.core.rules.file_lists import ALL_LISTS, BATCH, NO_LIST, FileLists, comparable_lines
@@ -99,7 +99,6 @@ class Events:
         self.files = FileLists(state, settings, registry)
         self.handlers: Handlers = {
             EventFilesSweep: self.files.sweep,
-            EventStep: self.step,
             EventsTake: self.take,
             EventRetry: self.retry,
             EventProgress: self.save_progress,
@@ -452,21 +451,21 @@ class Events:
             raise Refuse(Code.STALE_COMMAND, "the event has gone on meanwhile")
         return event
 
-    def step(self, command: EventStep, result: int = 0) -> dict[str, Any]:
-        """Applies EventStep. The action has worked on the result of step `result`, or with 0 on the source."""
-        event = self.in_turn(command.event, command.turn)
-        if command.error:
-            delay_ms = min(command.delay_ms, MAX_REQUESTED_DELAY_MS if self._is_ordered else MAX_DELAY_MS)
+    def step(self, number: int, turn: int, error: str = "", delay_ms: int = 0, *, result: int = 0) -> dict[str, Any]:
+        """Ends a turn (see EventAttempt). The action has worked on the result of step `result`, or on the source."""
+        event = self.in_turn(number, turn)
+        if error:
+            wait_ms = min(delay_ms, MAX_REQUESTED_DELAY_MS if self._is_ordered else MAX_DELAY_MS)
             self.end_turn(
                 event,
-                WAITING if command.delay_ms else FAILED,
+                WAITING if delay_ms else FAILED,
                 attempts=event.attempts + 1,
-                error=clipped(command.error, 500),
-                due_ms=self._state.stamp_ms + delay_ms,
-                **({"delay_ms": delay_ms} if self._is_ordered else {}),
+                error=clipped(error, 500),
+                due_ms=self._state.stamp_ms + wait_ms,
+                **({"delay_ms": wait_ms} if self._is_ordered else {}),
             )
-            if not command.delay_ms:
-                self._audit.admin(clipped(f"event {event.id} of rule {event.rule} is given up: {command.error}"))
+            if not delay_ms:
+                self._audit.admin(clipped(f"event {event.id} of rule {event.rule} is given up: {error}"))
         elif item := self.files.next_item(event, result):
             self.end_turn(event, WAITING, item=item, progress="", attempts=0, due_ms=0, error="")
         elif event.step + 1 < len(self._registry.spec_of(event.version)["actions"]):

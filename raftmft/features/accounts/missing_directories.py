@@ -30,7 +30,7 @@ MAX_WARNINGS = 10
 MIN_PAUSE_S = 1.0
 PAUSE_FACTOR = 50
 RECHECK_EVERY_S = 60.0
-_CHANGES = (c.Arrange, c.FeatureRaise, c.UserRename, c.UserRemove)
+_CHANGES = (c.Arrange, c.FeatureRaise, c.UserRename)
 _REMEDIES = (c.FileRecall, c.Remove, c.Rename, c.ScreenedRename)
 
 

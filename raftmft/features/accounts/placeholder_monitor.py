@@ -20,7 +20,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_run
 from raftmft.text.display import counted
 
-_REPAIRS = (c.Arrange, c.UserRemove, c.UserRename, c.RuleSet, c.PullJobSet, c.PullJobRemove)
+_REPAIRS = (c.Arrange, c.UserRename, c.RuleSet, c.PullJobSet, c.PullJobRemove)
 
 
 class PlaceholderMonitor:

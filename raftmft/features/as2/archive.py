@@ -14,7 +14,8 @@ from dataclasses import astuple
 import msgpack
 import trio
 
-from raftmft.core.as2.commands import As2Expire, As2Pack, Proof
+from raftmft.core.as2.commands import As2Expire, As2Pack
+from raftmft.core.command import Proof
 from raftmft.core.commands import COMMANDS, ClusterResume, ConfigSet
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS

@@ -16,9 +16,9 @@ from raftmft.as2.certificates import load_certificate
 from raftmft.as2.errors import As2Error
 from raftmft.as2.mdn import RawMdn, parse_mdn, verify_mdn
 from raftmft.as2.mime import Base64Encoder, CanonicalLines
-from raftmft.core.as2.commands import Proof
 from raftmft.core.as2.messages import IN, As2Message
 from raftmft.core.audit.formats import iso
+from raftmft.core.command import Proof
 from raftmft.text.certificate_lists import pem_of
 from raftmft.text.display import one_line
 

@@ -13,10 +13,11 @@ import trio
 from raftmft.as2.errors import As2Error
 from raftmft.as2.headers import message_key
 from raftmft.as2.mdn import RawMdn, parse_mdn
-from raftmft.core.as2.commands import As2MdnIgnored, As2Outcome, Proof
+from raftmft.core.as2.commands import As2MdnIgnored, As2Outcome
 from raftmft.core.as2.messages import MADE, OUT, UNKNOWN, As2Message
 from raftmft.core.as2.profiles import PARTNER, missing
 from raftmft.core.as2.terms import ASYNC, Terms
+from raftmft.core.command import Proof
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.connections import specs
 from raftmft.node.egress.answers import without_secrets

@@ -6,9 +6,10 @@ from typing import Any
 
 from starlette.responses import StreamingResponse
 
-from raftmft.core.as2.commands import As2Export, As2Settle, Proof
+from raftmft.core.as2.commands import As2Export, As2Settle
 from raftmft.core.as2.messages import CONTENT_STATES, IN, KEPT, NOT_KEPT, OUT, STATES, As2Message
 from raftmft.core.audit.formats import iso
+from raftmft.core.command import Proof
 from raftmft.core.outcome import Code
 from raftmft.features.as2.archive import Archive
 from raftmft.features.base import Node

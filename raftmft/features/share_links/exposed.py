@@ -36,7 +36,7 @@ RECHECK_EVERY_S = 600.0
 _NAMES = (b"Sent", b"Received")
 _DATED = "####-##-## ##.##.##".replace("#", "[0-9]")
 _CHANGES = (c.Arrange, c.ShareLinkCreate, c.ShareLinkSend, c.UserRename)
-_REMEDIES = (c.Remove, c.Rename, c.ScreenedRename, c.ShareLinkRevoke, c.UserRemove)
+_REMEDIES = (c.Remove, c.Rename, c.ScreenedRename, c.ShareLinkRevoke)
 _DIRECTORY = {"location": str, "owners": [str], "readers": str}
 
 

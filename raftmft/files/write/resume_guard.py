@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from raftmft.core.fs.overwrites import Overwrite
+from raftmft.core.values import Overwrite
 from raftmft.errors import RaftmftError
 from raftmft.files.errors import CannotResume
 from raftmft.files.node_link import NodeLink

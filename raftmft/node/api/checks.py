@@ -32,7 +32,7 @@ REPEAT_AFTER_S = 600.0
 """The interval without a relevant command. An account can expire without one."""
 OVERDUE_AFTER_S = 5.0
 """How long the results may lag behind a change of the configuration without a notice."""
-_ACCOUNTS = (c.Arrange, c.UserAdd, c.UserSet, c.UserRemove, c.UserRename)
+_ACCOUNTS = (c.Arrange, c.UserAdd, c.UserSet, c.UserRename)
 
 
 class ItemChecks(Generic[T]):

@@ -19,13 +19,12 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.command import TypedCommand, V
-from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.rules.actions.commands import OpenChecksum
-from raftmft.core.values import InspectedValue, OpenValue, PublishValue
+from raftmft.core.values import InspectedValue, OpenValue, Overwrite, PublishValue
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.host.clock import now_ms

@@ -20,7 +20,7 @@ from raftmft.wire.worker.board import RECORD_BYTES, BoardRecord
 
 MAX_UPLOADS = 256
 """The limit for unapplied uploads that are tracked one by one. Any further one blocks all reads until it is applied."""
-_CHANGE_NO_ANSWER = frozenset({c.NoOp, c.OpenRead, c.RecordOpens, c.ReadEnd, c.ReadReport, c.RecordReads})
+_CHANGE_NO_ANSWER = frozenset({c.NoOp, c.OpenRead, c.ReadReport, c.RecordReads})
 
 
 class Board:

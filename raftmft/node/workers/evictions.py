@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from raftmft.core.commands import BanAdd, SessionKill, UserRemove, UserSet
+from raftmft.core.commands import BanAdd, SessionKill, UserSet
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network, covers, parse_host, parse_network
 from raftmft.core.machine.ending_commands import MAY_END_SESSIONS
@@ -51,7 +51,7 @@ class Evictions:
             command = entry.envelope.command
             if not outcome.ok:
                 continue
-            if type(command) is UserRemove or type(command) is UserSet and command.enabled is False:
+            if type(command) is UserSet and command.enabled is False:
                 self._users.add(command.name)
                 self._wake.set()
             elif type(command) is SessionKill:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.core.as2.commands import As2Outcome, Proof
+from raftmft.core.as2.commands import As2Outcome
 from raftmft.core.as2.messages import UNKNOWN, As2Message
+from raftmft.core.command import Proof
 from raftmft.outbound.push_link import Fault
 
 

@@ -32,7 +32,6 @@ _CHANGES = (
     c.RestorePut,
     c.RestoreRemove,
     c.Arrange,
-    c.UserRemove,
     c.UserRename,
     c.FeatureRaise,
     c.ImportEntry,

@@ -1,6 +1,7 @@
 """The requests that store a verified AS2 message (core/as2/arrivals.py)."""
 
-from raftmft.core.as2.commands import Arrival, Proof
+from raftmft.core.as2.commands import Arrival
+from raftmft.core.command import Proof
 from raftmft.core.manifest import Manifest
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import UPLOADS

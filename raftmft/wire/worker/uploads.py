@@ -6,8 +6,8 @@ only in the node's log, because the file may have been renamed since.
 
 from raftmft.core.command import Attrs, Path
 from raftmft.core.fs.commands import Precondition, UploadTarget
-from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.manifest import Manifest
+from raftmft.core.values import Overwrite
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.lanes import BACKGROUND, REVOCATIONS, UPLOADS

@@ -6,8 +6,8 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.as2 import outbox
-from raftmft.core.as2.commands import Proof
 from raftmft.core.as2.profiles import Identity, Partner
+from raftmft.core.command import Proof
 from raftmft.core.rules.destinations.health import REFUSED, UNREACHABLE
 from raftmft.core.rules.events import KEEP_FAILED_MS
 from raftmft.core.state import Refuse

@@ -6,7 +6,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.as2 import evidence, messages
-from raftmft.core.as2.commands import Proof
+from raftmft.core.command import Proof
 from raftmft.features.retention.impact import add_resumed_expiry, hold_release
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.view import ConfigView

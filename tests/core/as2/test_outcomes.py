@@ -3,7 +3,7 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.as2.commands import Proof
+from raftmft.core.command import Proof
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.outcome import Code
 from tests.support.core.rules_world import Ruled

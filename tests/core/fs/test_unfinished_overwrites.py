@@ -4,8 +4,8 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.fs import attempts
-from raftmft.core.fs.overwrites import GUARD_MS
 from raftmft.core.manifest import Manifest
+from raftmft.core.old_logs.overwrites import GUARD_MS
 from raftmft.wire.worker.names import GUARDED, OLD_VERSION
 from raftmft.wire.worker.sender_facts import SenderFacts
 from tests.support.core.machine_world import World, path

@@ -8,7 +8,8 @@ from raftmft.core import commands as c
 from raftmft.core.identity import brute_force
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.access.hours import parse_hours
-from raftmft.core.identity.commands import Arrange, Guessed, PasswordChange, Stage
+from raftmft.core.identity.commands import Arrange, PasswordChange, Stage
+from raftmft.core.old_logs.commands import Guessed
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from tests.support.core.machine_world import content, path

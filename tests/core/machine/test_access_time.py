@@ -6,11 +6,11 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.identity.admins import commands as admins
-from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.links import unlocking
 from raftmft.core.machine import access_time
+from raftmft.core.old_logs.commands import Guessed
 from raftmft.core.outcome import Code
 from tests.support.core.links_world import Linking
 from tests.support.core.machine_world import HOUR_MS

@@ -70,7 +70,7 @@ WRAPPED = {
     c.UserInviteOnce: "identity.managers web_accounts.password_tokens",
     c.UserKeyAdd: "identity.managers identity.temporary_users identity.users",
     c.UserKeyRemove: "identity.managers identity.users",
-    c.UserRemove: "identity.managers identity.users",
+    c.UserRemove: "identity.managers old_logs.handlers",
     c.UserRevoke: "identity.managers revocation.handler",
     c.UserSet: "identity.managers identity.temporary_users identity.users",
     c.UserTotp: "web_accounts.self_service identity.managers identity.credentials.totp",

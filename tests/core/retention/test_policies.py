@@ -9,11 +9,11 @@ from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.identity.admins import commands as a
 from raftmft.core.machine.database import open_reader
+from raftmft.core.old_logs.commands import EventFile, RetentionTick
 from raftmft.core.outcome import Code
 from raftmft.core.retention import commands as r
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.expiry import FILES_AT_ONCE
-from raftmft.core.rules.actions.commands import EventFile
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
 from tests.support.core.machine_world import content, path
@@ -180,7 +180,7 @@ def test_existing_files_expire_in_bounded_steps_regardless_of_client_timestamps(
     w.wait(HOUR + 1)
     w.publish(w.ann, w.begin(w.ann, "f/d/new")["upload"], attrs=c.Attrs(atime=1, mtime=1))
     w.ok(r.RetentionSet("/:f", expire_s=HOUR))
-    w.ok(r.RetentionStep(*w.ok(r.RetentionTick())["due"]))
+    w.ok(r.RetentionStep(*w.ok(RetentionTick())["due"]))
     assert len(w.names("f/d")) == 6
     w.settle()
     assert w.names("f/d") == [b"new"]

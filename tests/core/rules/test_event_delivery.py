@@ -6,8 +6,9 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.inspection.commands import HeldVerdict, ScreenedPublish
+from raftmft.core.old_logs.commands import EventStep
 from raftmft.core.outcome import Code
-from raftmft.core.rules.commands import EventProgress, EventRetry, EventStep
+from raftmft.core.rules.commands import EventProgress, EventRetry
 from tests.support.core.machine_world import content, path
 
 pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]

@@ -6,9 +6,9 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.old_logs.commands import EventFile, EventStep
 from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventFile
-from raftmft.core.rules.commands import EventRetry, EventsTake, EventStep, Happened, RuleSet
+from raftmft.core.rules.commands import EventRetry, EventsTake, Happened, RuleSet
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 from tests.support.core.machine_world import content, path

@@ -7,7 +7,8 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldVerdict, ScreenedPublish
-from raftmft.core.rules.commands import EventRetry, EventStep
+from raftmft.core.old_logs.commands import EventStep
+from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.markers import withheld_text
 from tests.support.core import ftp_sessions
 from tests.support.core.machine_world import content

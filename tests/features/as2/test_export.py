@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from raftmft.as2.algorithms import KeyPair
 from raftmft.as2.certificates import load_certificate
 from raftmft.as2.mdn import build_mdn
-from raftmft.core.as2.commands import Proof
 from raftmft.core.as2.messages import IN, RECEIVED, As2Message
+from raftmft.core.command import Proof
 from raftmft.features.as2.export import evidence_zip
 from tests.support.as2 import messages as m
 from tests.support.as2.cms import key_pair

@@ -7,7 +7,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.mail import outbox
 from raftmft.core.mail.limits import HOUR_MS
-from raftmft.core.rules.commands import EventStep
+from raftmft.core.old_logs.commands import EventStep
 from raftmft.core.rules.events import KEEP_FAILED_MS
 from raftmft.core.rules.store import MAIL
 from raftmft.core.state import Refuse

@@ -9,8 +9,9 @@ from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
 from raftmft.core.manifest import Manifest
+from raftmft.core.old_logs.commands import EventStep
 from raftmft.core.rules.actions.commands import EventAction
-from raftmft.core.rules.commands import EventRetry, EventStep
+from raftmft.core.rules.commands import EventRetry
 from raftmft.core.validity import Validity
 from raftmft.errors import NoQuorum
 from raftmft.features.audit.reading import AuditReader

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.core.commands import BanAdd, Command, Envelope, SessionKill, UserRemove, UserSet
+from raftmft.core.commands import BanAdd, Command, Envelope, SessionKill, UserSet
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.node.workers.evictions import LOOK_AGAIN_S, LOOKS, Evictions
@@ -48,7 +48,6 @@ def apply(evictions: Evictions, command: Command, outcome: Outcome | None = None
 @pytest.mark.parametrize(
     ("command", "ends"),
     [
-        (UserRemove("ann"), [1, 3]),
         (UserSet("ann", enabled=False), [1, 3]),
         (UserSet("ann", enabled=True), []),
         (UserSet("ann", quota_bytes=1), []),

@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.bans import parse_network
+from raftmft.core.old_logs.commands import Guessed
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.node.api.outages import Outages

@@ -8,8 +8,9 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
+from raftmft.core.old_logs.commands import EventStep
 from raftmft.core.rules import backlog
-from raftmft.core.rules.commands import EventRetry, EventStep
+from raftmft.core.rules.commands import EventRetry
 from raftmft.features.rules.attention import LOST_SHOWN_MS, OVERDUE_MS
 from raftmft.features.rules.feature import RulesFeature
 from raftmft.node.api.outages import Outages

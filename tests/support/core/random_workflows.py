@@ -7,11 +7,12 @@ import json
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename
+from raftmft.core.old_logs.commands import EventStep
 from raftmft.core.outcome import Code
 from raftmft.core.retention import commands as r
 from raftmft.core.rules.actions.commands import EventAction
 from raftmft.core.rules.actions.targets import EXISTS
-from raftmft.core.rules.commands import EventRetry, EventStep, RuleSet
+from raftmft.core.rules.commands import EventRetry, RuleSet
 from raftmft.core.rules.registry import READ_HERE
 from tests.support.core.machine_world import content, path
 

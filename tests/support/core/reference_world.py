@@ -8,18 +8,18 @@ from collections.abc import Callable
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.as2.commands import Proof
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.proofs import draft
-from raftmft.core.command import RELEASE_0_5, Verdict
+from raftmft.core.command import RELEASE_0_5, Proof, Verdict
 from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.inspection.commands import HeldDecide, ScreenedPublish
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
+from raftmft.core.old_logs.commands import EventStep
 from raftmft.core.retention.commands import FileRestore, RetentionSet
 from raftmft.core.rules.actions.commands import EventAction
-from raftmft.core.rules.commands import EventRetry, EventStep, RuleSet
+from raftmft.core.rules.commands import EventRetry, RuleSet
 from raftmft.core.rules.registry import READ_HERE
 
 USERS = ("plain", "kept", "ruled", "scanned")

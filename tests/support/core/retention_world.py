@@ -1,6 +1,7 @@
 """Tenants with two keepers, and time that passes as the leader has it pass."""
 
 from raftmft.core import commands as c
+from raftmft.core.old_logs.commands import RetentionTick
 from raftmft.core.retention import commands as r
 from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import TrashEvict
@@ -37,7 +38,7 @@ class Keeps(Tenants):
     def find_work(self):
         policies = self.machine.retention.policies
         if not policies.is_level_13:
-            return self.ok(r.RetentionTick())
+            return self.ok(RetentionTick())
         schedule = TreeSchedule(policies)
         check = schedule.next_check(0)
         return schedule.record(check, self.ok(check), 0)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core import commands as c
-from raftmft.core.as2.commands import Proof
+from raftmft.core.command import Proof
 from raftmft.core.manifest import Manifest
 
 MANIFEST = Manifest(1, 0, b"i" * 32)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from raftmft.core.command import (
-    AUTOMATION,
     EVENT_ORDER,
     EXPECTED_FILES,
     RELEASE_0_4,
@@ -19,27 +18,9 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.values import OpenValue
 
 
-@command(133, AUTOMATION)
-class EventFile(Command):
-    """Performs an action on the event's file, and completes the step, in one log entry.
-
-    `verb` is copy, move, rename or delete, or "write" to publish `content`. Value: {"again": True} if only a missing
-    directory of `target` was created, in which case the command must be proposed again; otherwise {}.
-    """
-
-    event: int
-    turn: int
-    verb: str
-    target: str = ""
-    overwrite: bool = False
-    content: Manifest | None = None
-    digest: str = ""
-    placement: int = 0
-
-
 @command(173, EVENT_ORDER)
 class EventAction(Command):
-    """Performs an action on a file, and completes the step, in one log entry. It supersedes EventFile at level 6.
+    """Performs an action on a file, and completes the step, in one log entry.
 
     The verbs copy, move, rename and delete work on the result of step `result` (counted from 1), or on the event's file
     if that is 0. "write" publishes `content` as this step's result. "restore" only records `content` as the result of

@@ -29,12 +29,12 @@ from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.rules import file_lists, retries
-from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt, EventResult
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt, EventResult
 from raftmft.core.rules.actions.intermediates import INTERMEDIATE, Intermediates
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.attempts import EventAttempts
-from raftmft.core.rules.commands import EventProgress, EventStep
+from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.corrections import sources
 from raftmft.core.rules.corrections.deliveries import DeliveryRecord, place_of
 from raftmft.core.rules.corrections.skips import Skips
@@ -103,7 +103,6 @@ class FileActions:
         self.admission = Admission(state, namespace)
         self.intermediates = Intermediates(state, namespace, uploads, registry, events, skips.deliveries)
         self.handlers: Handlers = {
-            EventFile: self.apply_level_5,
             EventAction: self.apply,
             EventFileAttempt: self.apply_recorded,
             EventEntry: self.apply_entry,
@@ -115,22 +114,6 @@ class FileActions:
         if isinstance(command, EventResult):
             return self._case(self._private_input(command), command.as_action())
         return self._case(self._input(command), command)
-
-    def apply_level_5(self, command: EventFile) -> dict[str, Any]:
-        """Applies EventFile."""
-        return self.apply(
-            EventAction(
-                command.event,
-                command.turn,
-                command.verb,
-                command.target,
-                OVERWRITE if command.overwrite else WAIT,
-                0,
-                command.content,
-                command.digest,
-                command.placement,
-            )
-        )
 
     def apply_recorded(self, command: EventFileAttempt) -> dict[str, Any]:
         """Applies EventFileAttempt."""
@@ -168,7 +151,7 @@ class FileActions:
         if command.verdict.rule:
             error = self._refuse(event, command)
             on_end(event, error)
-            return self._events.step(EventStep(event.id, event.turn, error))
+            return self._events.step(event.id, event.turn, error)
         if command.verb == "delete":
             self._delete(event)
             self._events.files.discard(event, command.result)
@@ -177,12 +160,12 @@ class FileActions:
         elif command.verb == "write" and event.is_repetition and command.exists != INTERMEDIATE:
             self._continue_without_target(event, command)
             self._attempts.record(event, "", ActionResult(SUCCEEDED, retries.NOT_REPEATED))
-            return self._events.step(EventStep(event.id, event.turn), command.result)
+            return self._events.step(event.id, event.turn, result=command.result)
         elif newer := self._newer(event, command):
             if not self._skip(event, command, newer):
                 return {"again": True}
             self._continue_without_target(event, command)
-            return self._events.step(EventStep(event.id, event.turn), command.result)
+            return self._events.step(event.id, event.turn, result=command.result)
         elif (target := self._targets.reach(event.rule, command.target)) is None:
             return {"again": True}
         elif command.verb in ("copy", "write"):
@@ -190,7 +173,7 @@ class FileActions:
         else:
             self._move(self._with_former_name(event), command, *target)
         on_end(event, "")
-        return self._events.step(EventStep(event.id, event.turn), command.result)
+        return self._events.step(event.id, event.turn, result=command.result)
 
     def apply_entry(self, command: EventEntry) -> dict[str, Any]:
         """Applies EventEntry."""
@@ -205,7 +188,7 @@ class FileActions:
             self._uploads.check_content(command.content, command.placement)  # it may go to the quarantine
             error = self._refuse(event, action)
             self._attempts.record(event, command.action, ActionResult(GAVE_UP, error))
-            self._events.step(EventStep(event.id, event.turn, error))
+            self._events.step(event.id, event.turn, error)
             return {"refused": error}
         if newer := self._newer(event, action):
             if not self._skip(event, action, newer):
@@ -232,7 +215,7 @@ class FileActions:
         if command.verdict.rule:
             error = self._refuse(source, action)
             self._attempts.record(source, command.action, ActionResult(GAVE_UP, error))
-            self._events.step(EventStep(event.id, event.turn, error))
+            self._events.step(event.id, event.turn, error)
             return {"refused": error}
         facts = before.facts if before else self._private_facts(result, command)
         if (origin := source_of(source, self._action_of(source, action))).origin.is_unwrapped:
@@ -242,7 +225,7 @@ class FileActions:
         if command.entry or not is_new:
             return {}
         self._attempts.record(source, command.action, ActionResult(SUCCEEDED, command.answer))
-        return self._events.step(EventStep(event.id, event.turn), command.result)
+        return self._events.step(event.id, event.turn, result=command.result)
 
     def _private_input(self, command: EventResult) -> Event:
         event = self._events.in_turn(command.event, command.turn)._replace(step=command.step - 1, item=command.item)

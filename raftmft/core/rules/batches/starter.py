@@ -28,7 +28,7 @@ from raftmft.core.rules.batches.store import (
     Batch,
     BatchStore,
 )
-from raftmft.core.rules.commands import BatchClose, BatchesDue, BatchesLack, BatchesStart, EventRetry, EventStep
+from raftmft.core.rules.commands import BatchClose, BatchesDue, BatchesLack, BatchesStart, EventRetry
 from raftmft.core.rules.events import FAILED, HELD_MS, WAITING, Event, Events
 from raftmft.core.rules.file_lists import SENDERS, awaits_marker, has_other_senders
 from raftmft.core.rules.markers import is_named_after
@@ -463,7 +463,7 @@ class Starter:
         if REPLACED in event.facts:  # a repetition would not take it over
             error = f"{cause}; {DROP_OR_CLOSE} {batch.event}"
         self._attempts.record(event, "", ActionResult(GAVE_UP, error))
-        self._events.step(EventStep(event.id, event.turn, error))
+        self._events.step(event.id, event.turn, error)
 
     def _force(self, command: BatchClose) -> dict[str, Any]:
         store = self.store

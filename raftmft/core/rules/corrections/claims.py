@@ -17,7 +17,7 @@ from typing import Any
 from raftmft.core.command import Handlers
 from raftmft.core.outcome import Code
 from raftmft.core.rules.attempts import EventAttempts
-from raftmft.core.rules.commands import EventAttempt, EventProgress, EventRetry, EventStep
+from raftmft.core.rules.commands import EventAttempt, EventProgress, EventRetry
 from raftmft.core.rules.corrections.commands import PushClaim, PushConfirm
 from raftmft.core.rules.corrections.deliveries import DELIVERED, SENT, WRITING, DeliveryRecord
 from raftmft.core.rules.corrections.skips import FORCE, TOO_OLD, Skips
@@ -70,7 +70,7 @@ class Claims:
             if (outcome := self._skips.skip(file, command.result, newer, file.facts["name"])) is None:
                 return {"again": True}
             self._attempts.record(file, command.action, outcome)
-            return self._events.step(EventStep(event.id, event.turn), command.result) | {"superseded": True}
+            return self._events.step(event.id, event.turn, result=command.result) | {"superseded": True}
         if obstacle := self._obstacle(file, command, records):
             error, is_final = obstacle
             if error.endswith(FORCE) and not self._skips.keep(file, command.result):  # a resend needs the content

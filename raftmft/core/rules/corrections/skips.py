@@ -13,7 +13,6 @@ from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import FILE_MODE, Namespace
 from raftmft.core.outcome import Code
 from raftmft.core.rules.attempts import EventAttempts
-from raftmft.core.rules.commands import EventStep
 from raftmft.core.rules.corrections import sources
 from raftmft.core.rules.corrections.commands import EventSkip
 from raftmft.core.rules.corrections.deliveries import DELIVERED, Deliveries, DeliveryRecord, place_of
@@ -220,4 +219,4 @@ class Skips:
     def _skip_notification(self, command: EventSkip) -> dict[str, Any]:
         event = self._events.in_turn(command.event, command.turn)
         self._attempts.record(event, "", ActionResult(SKIPPED, "the file was superseded"))
-        return self._events.step(EventStep(event.id, event.turn), command.result)
+        return self._events.step(event.id, event.turn, result=command.result)

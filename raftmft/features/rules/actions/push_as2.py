@@ -20,9 +20,10 @@ from typing import Any
 
 import trio
 
-from raftmft.core.as2.commands import As2Await, As2Sending, Proof
+from raftmft.core.as2.commands import As2Await, As2Sending
 from raftmft.core.as2.messages import AWAITING, DELIVERED, MESSAGE_LABEL, OUT, REFUSED, SENT, UNKNOWN, As2Message
 from raftmft.core.as2.terms import Terms
+from raftmft.core.command import Proof
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.rules.events import Event

@@ -13,8 +13,9 @@ from raftmft.as2.errors import As2Error
 from raftmft.as2.headers import MessageHeaders, message_key
 from raftmft.as2.mdn import RawMdn
 from raftmft.as2.reader import ReceivedMessage
-from raftmft.core.as2.commands import Arrival, Proof
+from raftmft.core.as2.commands import Arrival
 from raftmft.core.as2.messages import OTHER_MIC
+from raftmft.core.command import Proof
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import AS2, OUTSIDE_HOURS
 from raftmft.errors import RaftmftError

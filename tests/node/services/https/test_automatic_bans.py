@@ -8,8 +8,8 @@ import trio.testing
 
 from raftmft.core import commands as c
 from raftmft.core.identity import known_networks
-from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.old_logs.commands import Guessed
 from raftmft.features.accounts import banned_users
 from raftmft.node.auth import failed_logins, logins
 from raftmft.node.runtime.errors import Rejected

@@ -1,4 +1,4 @@
-"""Unfinished overwrites below feature level 14, where attempts.py takes over.
+"""Unfinished overwrites below feature level 14, where fs/attempts.py takes over.
 
 There is one row for each file and user, which does not identify the sender. Any content is in a partial upload.
 
@@ -9,42 +9,14 @@ with the file or the user. At feature level 12, triggers maintain rows for FTP o
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.fs.commands import NoteOverwrite
-from raftmft.core.fs.partials import EXPIRE_AFTER_MS
-from raftmft.core.identity.access.permissions import writer
-from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS, PULL
 from raftmft.core.settings import ClusterSettings
-from raftmft.core.state import Refuse, State
-from raftmft.core.values import NoValue
+from raftmft.core.state import State
+from raftmft.core.values import NoValue, Overwrite
 
-GUARD_MS = EXPIRE_AFTER_MS
-MAX_FINGERPRINT_BYTES = 64
-
-
-class Overwrite(NamedTuple):
-    """`writer` is the session that still has the upload open, or 0. `fingerprint` identifies the first bytes of the new
-    content, and is empty if they are not known.
-    """
-
-    writer: int
-    hides_size: bool
-    fingerprint: bytes
-    since_ms: int = 0
-    upload: int = 0
-    """The upload that has begun it, or 0 if its sender is not known."""
-    is_foreign: bool = False
-    """Whether it is another user's."""
-
-
-def check_note(state: State, command: NoteOverwrite) -> None:
-    """Raises Refuse if the command is malformed, or its session may not write."""
-    writer(state, command.session)
-    if len(command.fingerprint) > MAX_FINGERPRINT_BYTES:
-        raise Refuse(Code.INVALID, "the fingerprint is too long")
+GUARD_MS = 86_400_000
 
 
 class Overwrites:
@@ -157,7 +129,6 @@ class Overwrites:
 
     def note(self, command: NoteOverwrite) -> NoValue:
         """Applies NoteOverwrite."""
-        check_note(self._state, command)
         self._state.db.execute(
             "INSERT OR REPLACE INTO overwrites SELECT i.id, s.uid, ?, ?, s.id, ?, ?, ? FROM inodes i, sessions s "
             "WHERE i.id = ? AND i.version = +? AND i.size > 0 AND s.id = ? AND s.protocol != ?",
