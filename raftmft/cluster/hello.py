@@ -211,7 +211,7 @@ async def answer(me: LocalIdentity, stream: PeerTlsStream, directory: Directory)
         await _refuse(me, stream, str(refusal))
         raise
     check = me.check_history(member) if me.check_history and hello.channel == peer.CONTROL else None
-    welcome = peer.Welcome(min(peer.VERSION, hello.version), me.member, checks_history=check is not None)
+    welcome = peer.Welcome(min(peer.VERSION, hello.version), me.member)
     await stream.send_all(peer.encode_welcome(welcome))
     if check is not None:
         await check(partial(_exchange, stream))
@@ -233,7 +233,6 @@ async def _say_hello(me: LocalIdentity, stream: PeerTlsStream, channel: str, mem
         me.member,
         chain,
         wants_full_chain=channel == peer.LINEAGE,
-        checks_history=me.check_history is not None,
     )
     await stream.send_all(peer.encode_hello(hello))
     limit = peer.MAX_LINEAGE if hello.wants_full_chain else peer.MAX_HELLO

@@ -6,8 +6,8 @@ of at most MAX_HELLO bytes. If the dialing side does not list the other's certif
 exactly one more Hello follows, for the intended channel:
 
 - *control*: frames of the form `[kind, body]`, where kind is a short string and body is bytes that the kind's handler
-  decodes. The link itself handles PING (heartbeats), ASK (requests) and ANSWER (responses). If both greetings set
-  `checks_history`, the messages of wire/history.py come first.
+  decodes. The link itself handles PING (heartbeats), ASK (requests) and ANSWER (responses). The messages of
+  wire/history.py come first.
 - *bulk*: `u32 header length, u32 body length, header, body`. The header is msgpack. The body is the raw chunk, which
   stays outside msgpack so that it is neither copied nor parsed. The dialing side sends requests (Put, Get), and the
   other side responds (Ack, GetResponse) in any order, matched by `seq`. A Put that is to be forwarded gets one Ack and,
@@ -116,7 +116,6 @@ class Hello:
     member: str
     chain: Chain = ()
     wants_full_chain: bool = False
-    checks_history: bool = False
     recovery: RecoveryNote | None = None
 
 
@@ -133,7 +132,6 @@ class Welcome:
     refusal: str = ""
     chain: Chain = ()
     is_removed: bool = False
-    checks_history: bool = False
     recovery: RecoveryNote | None = None
 
 
@@ -217,7 +215,7 @@ def encode_hello(hello: Hello) -> bytes:
             "member": hello.member,
             "chain": hello.chain,
             "full_chain": hello.wants_full_chain,
-            "history": hello.checks_history,
+            "history": True,  # 0.6.0 compares the histories only if it gets this
             **_encode_note(hello.recovery),
         }
     )
@@ -233,7 +231,6 @@ def decode_hello(value: object) -> Hello:
         _text(fields["member"], MAX_NAME),
         _chain(fields["chain"]),
         fields.get("full_chain") is True,
-        fields.get("history") is True,
         _decode_note(fields.get("recovery")),
     )
     if hello.channel not in (CONTROL, BULK, LINEAGE):
@@ -250,7 +247,7 @@ def encode_welcome(welcome: Welcome) -> bytes:
             "refusal": _cut(welcome.refusal),
             "chain": welcome.chain,
             "removed": welcome.is_removed,
-            "history": welcome.checks_history,
+            "history": True,
             **_encode_note(welcome.recovery),
         }
     )
@@ -267,7 +264,6 @@ def decode_welcome(value: object) -> Welcome:
         _text(fields["refusal"], MAX_TEXT * 4, empty=True),
         _chain(fields["chain"], MAX_FULL_CHAIN),
         fields["removed"],
-        fields.get("history") is True,
         _decode_note(fields.get("recovery")),
     )
 
