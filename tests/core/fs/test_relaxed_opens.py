@@ -211,3 +211,11 @@ def test_the_opens_of_a_dead_restarted_or_removed_member_are_released(relaxed: W
         relaxed.ok(c.MemberRemove(ME))
         assert relaxed.machine.opens.oldest(ME) is None
     assert [r["outcome"] for r in relaxed.machine.audit.query(kind="read_end")] == ["finish unknown"]
+
+
+def test_level_12_rejects_journaled_opens_with_its_original_message(tmp_path):
+    world = World(tmp_path / "state")
+    world.rise(12)
+    rejection = world.apply(c.ConfigSet("audit.opens", "journaled")).rejection
+    assert rejection and rejection.text == "audit.opens must be strict or relaxed, not 'journaled'"
+    world.machine.close()

@@ -13,7 +13,7 @@ from blake3 import blake3
 
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
-from raftmft.core.levels import SMALL_FILES
+from raftmft.core.levels import CURRENT
 from raftmft.core.manifest import Manifest
 from raftmft.core.members.placement import StorageMember, ranking
 from raftmft.errors import RaftmftError
@@ -143,8 +143,8 @@ class Member:
     async def _log_in(self):
         await self.ok(BOOTSTRAP)
         for member in reversed(MEMBERS):
-            self.epoch = (await self.ok(c.MemberBoot(member.id, b"nonce", "1", SMALL_FILES)))["epoch"]
-        await self.ok(c.FeatureRaise(SMALL_FILES))
+            self.epoch = (await self.ok(c.MemberBoot(member.id, b"nonce", "1", CURRENT.newest)))["epoch"]
+        await self.ok(c.FeatureRaise(CURRENT.newest))
         await self.ok(c.UserAdd("ann"))
         credential = self.state.machine.users.get("ann").credential
         login = c.Login(ME, self.epoch, "ann", "192.0.2.1:5", "publickey", credential)

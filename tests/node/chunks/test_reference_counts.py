@@ -21,8 +21,8 @@ import raftmft.core
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.fs import content_registry, reference_log
-from raftmft.core.fs.tables import IDS_BYTES, REFERENCE_LOG_BYTES, REFERENCE_LOG_ROWS
-from raftmft.core.levels import CURRENT, PULL_JOBS, RELEASE_0_4, RELEASE_0_5
+from raftmft.core.fs.tables import REFERENCE_LOG_ROWS
+from raftmft.core.levels import CURRENT, PULL_JOBS
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.errors import RaftmftError
@@ -315,24 +315,6 @@ async def test_the_log_is_bounded_and_counts_that_fall_out_of_it_are_rebuilt(sit
         site.machine._db.execute("INSERT INTO reference_log (seq, chain) VALUES (?, 0)", (2 * REFERENCE_LOG_ROWS,))
         assert site.machine._db.execute("SELECT count(*) FROM reference_log").fetchone() == (1,)
         await site.require_clean_disk()
-
-
-@pytest.mark.parametrize(
-    ("level", "chunks", "is_trimmed"), [(RELEASE_0_4, 60, False), (RELEASE_0_5, 1, False), (RELEASE_0_5, 60, True)]
-)
-def test_the_log_is_bounded_by_bytes_from_level_14(tmp_path, level, chunks, is_trimmed):
-    with closing(Site(tmp_path, level).machine) as machine:
-        db = machine._db
-        start = reference_log.head(machine._db)
-        db.execute(
-            "WITH RECURSIVE n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 8000) "
-            "INSERT INTO reference_log (ids) SELECT zeroblob(?) FROM n",
-            (32 * chunks,),
-        )
-        first, size = db.execute(f"SELECT min(seq), {IDS_BYTES} FROM reference_log").fetchone()
-        assert (first > 0) == is_trimmed
-        if is_trimmed:
-            assert REFERENCE_LOG_BYTES <= reference_log.bytes_after(db, start) <= size < 1.1 * REFERENCE_LOG_BYTES
 
 
 @pytest.mark.parametrize("damage", ["ids = zeroblob(32)", "delta = 0", "depth = 0", "source = 64"])

@@ -73,7 +73,7 @@ class Site(Cluster):
             await self.do("POST", "/users", name="ann")
         if kind == "backups":
             try:
-                settings = _changed(TargetSettings("/mnt/x", keep={"last": 3}), {"schedule": schedule}, self.level)
+                settings = _changed(TargetSettings("/mnt/x", keep={"last": 3}), {"schedule": schedule})
             except BadRequest as error:
                 return str(error)
             self.ok(c.BackupTargetSet("x", 0, settings.encode(), b"sealed"))

@@ -158,11 +158,3 @@ async def test_opens_and_their_ends_share_one_entry(host: Host) -> None:
     host.world.ok(host.log.commands[-1])
     assert [end["outcome"] for end in host.log.records("read_end")] == ["ok", "incomplete"]
     assert len(host.log.records()) == 3 and host.world.machine.opens.count() == 1
-
-
-def test_level_12_rejects_journaled_opens_with_its_original_message(tmp_path: Path) -> None:
-    world = World(tmp_path / "state")
-    world.rise(12)
-    rejection = world.apply(c.ConfigSet("audit.opens", "journaled")).rejection
-    assert rejection and rejection.text == "audit.opens must be strict or relaxed, not 'journaled'"
-    world.machine.close()

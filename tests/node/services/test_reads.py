@@ -24,6 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.contract(5)]
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[Log]:
     world = World(tmp_path / "state")
+    world.rise()
     world.user()
     world.put(world.login(), "f")
     yield Log(world)
@@ -97,12 +98,13 @@ async def test_opens_are_recorded_exactly_once_after_failed_commits(
             value = await open_file(reads, session, path("f"))
             reads.ended(End(session, value["open"], 1, 10, "closed", ((0, 1),)))
         await trio.sleep(5)  # of the clock that jumps: many attempts
-        assert len(log.records()) == (3 if applies else 0) and not log.records("read_end")
+        assert len(log.records()) == len(log.records("read_end")) == (3 if applies else 0)
         log.trouble = None
         log.applies = True
-        await until(lambda: len(log.records("read_end")) == 3, 3.0)
+        await trio.sleep(3)  # of the same clock: the successful attempt
         nursery.cancel_scope.cancel()
-    assert len(log.records()) == 3 and log.machine.opens.count() == 0
+    assert len(log.records()) == len(log.records("read_end")) == 3
+    assert log.machine.opens.count() == 0
     if applies:
         assert len([size for size in log.batches() if size == 3]) > 2, "proposed again and again, recorded once"
 
@@ -133,11 +135,9 @@ async def test_full_batches_are_committed_immediately_and_have_a_bounded_size(
         await until(lambda: len(log.records()) >= 8, module.RECORD_DELAY_S / 2)  # not after the delay
         await until(lambda: len(log.records()) == 10, 1.0)
         nursery.cancel_scope.cancel()
-    assert log.batches() == [4, 4, 2] and [c.reads_from for c in log.commands] == [
-        log.commands[1].opens[0][-1],
-        log.commands[2].opens[0][-1],
-        log.world.index - 1,
-    ]
+    assert log.batches() == [4, 4, 2]
+    read_at = [command.opens[0][1][8] for command in log.commands]
+    assert [command.reads_from for command in log.commands] == [*read_at[1:], log.world.index - 1]
     monkeypatch.setattr(module, "RECORD_BYTES_AT_ONCE", 1)
     for _ in range(2):
         await open_file(reads, session, path("f"))

@@ -123,7 +123,8 @@ class World:
 
     def boot(self, member: str = "id-n1", nonce: bytes | None = None) -> int:
         """A new epoch of a member."""
-        return self.ok(c.MemberBoot(member, nonce or b"nonce %d" % self.index, "1.0"))["epoch"]
+        nonce = nonce or b"nonce %d" % self.index
+        return self.ok(c.MemberBoot(member, nonce, "1.0", self.machine.settings.level))["epoch"]
 
     def rise(self, level: int = LEVELS[-1].number) -> None:
         """All members know a feature level, and it is in force: the program's newest one."""

@@ -53,7 +53,7 @@ class Log(CallbackEpoch):
 
     def batches(self) -> list[int]:
         """How many opens each batch had."""
-        return [len(command.opens) for command in self.commands if isinstance(command, c.RecordOpens | c.RecordReads)]
+        return [len(command.opens) for command in self.commands if isinstance(command, c.RecordReads)]
 
     def records(self, kind: str = "open") -> list[dict[str, Any]]:
         return [r for r in self.machine.audit.query(kind=kind) if r["outcome"] != "ok, to write"]

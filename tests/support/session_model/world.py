@@ -187,7 +187,7 @@ class Node:
         if request in self._routes:
             return await served(self._routes, self.worker, request, _POSITION.get())
         if isinstance(request, CheckUpload):
-            return 1 << 30
+            return None
         if isinstance(request, ProbeWriter):
             return any(server.session.id == request.writer for node in self.cluster.nodes for server in node.servers)
         if isinstance(request, EndSession):
