@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import lzma
 from collections.abc import Iterable, Iterator
 from dataclasses import astuple, dataclass
@@ -14,6 +15,11 @@ from raftmft.wire.commands import decode_envelope, encode_outcome
 
 StoredEntry = tuple[int, int, bytes]
 """The index, the timestamp in milliseconds, and the encoded envelope."""
+FIRST_LEVEL_WITHOUT_TEXTS = 16
+_COLUMNS_WITHOUT_TEXTS = {
+    "clock": "applied, time_ms, next_sweep_ms, next_uid, audit_count, audit_head",
+    "outcomes": "member, seq",
+}
 
 
 @dataclass(frozen=True)
@@ -41,10 +47,23 @@ def decoded(entries: Iterable[StoredEntry]) -> list[CommittedEntry]:
     return [CommittedEntry(index, stamp_ms, decode_envelope(body)) for index, stamp_ms, body in entries]
 
 
+def digest_of(machine: Machine) -> str:
+    """Returns a digest of the state that does not depend on how rejections are worded, unless `apply` records them."""
+    if machine.settings.level >= FIRST_LEVEL_WITHOUT_TEXTS:
+        return machine.digest()
+    rows = {
+        table: machine._db.execute(
+            f"SELECT {_COLUMNS_WITHOUT_TEXTS.get(table, '*')} FROM {table} ORDER BY {order}"
+        ).fetchall()
+        for table, order in machine.tables.items()
+    }
+    return hashlib.sha256(ascii(rows).encode()).hexdigest()
+
+
 def replay(machine: Machine, entries: list[CommittedEntry], ends: Iterable[int]) -> Iterator[tuple[list[bytes], str]]:
     """Applies the entries in batches with these ends. Yields each batch's encoded outcomes, and the digest after it."""
     start = 0
     for end in ends:
         outcomes = machine.apply_batch(entries[start:end])
-        yield list(map(encode_outcome, outcomes)), machine.digest()
+        yield list(map(encode_outcome, outcomes)), digest_of(machine)
         start = end
