@@ -33,7 +33,6 @@ from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.shortage import Shortage, of_cluster
 from raftmft.coordination.swim import LoadReport
 from raftmft.core.commands import ConfigSet
-from raftmft.core.levels import ENCRYPTION, EXPECTED_FILES
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.options import REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
@@ -225,7 +224,7 @@ class MemberComponents:
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
-        self.outages = Outages(self.me, self.links, lambda: self.state.machine.settings.level >= EXPECTED_FILES)
+        self.outages = Outages(self.me, self.links)
         self.tasks = TaskRunner(self.is_leader, self.outages.task_changed)
         self.spare = SpareUpdater(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
@@ -313,9 +312,7 @@ class MemberComponents:
             self.view.storing,
             self.view.replicas,
             self.view.dead,
-            lambda: (
-                self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= ENCRYPTION else 0
-            ),
+            lambda: self.state.machine.options.get(REPAIR_KEY),
             source.manifests_after_snapshot,
             lambda: self.state.applied,
             self.local_chunks,

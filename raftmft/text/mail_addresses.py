@@ -26,7 +26,7 @@ _INTERNATIONAL = re.compile(
 def is_address(text: str, allows_utf8: bool = True) -> bool:
     """Returns whether a text is a bare address, which is safe in an SMTP command and in a header.
 
-    Its domain is ASCII. UTF-8 before the @ requires feature level 14, and the limits then apply to its bytes.
+    Its domain is ASCII. With UTF-8 before the @, the limits apply to its bytes.
     """
     if allows_utf8 and len(text) <= MAX_ADDRESS_CHARS:
         local, at, domain = text.rpartition("@")

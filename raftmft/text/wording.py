@@ -8,7 +8,7 @@ replies to file transfer clients.
 from __future__ import annotations
 
 PARTNER_REFUSED = "the partner refused"
-"""Begins the detail of a refused AS2 message, which is all that feature level 14 has stored of that outcome.
+"""Begins the detail of a refused AS2 message, which is all that release 0.5.0 has stored of that outcome.
 
 It cannot be reworded. It is here because as2/mdn.py writes it and core/as2/ reads it, and neither may import the other.
 """

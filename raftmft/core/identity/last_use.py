@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import sqlite3
 
-from raftmft.core.command import EXPECTED_FILES, PULL_JOBS, RELEASE_0_5
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.state import State
 
 LONG_SESSION_MS = 60_000
-_USES = {
-    EXPECTED_FILES: "SELECT uid FROM last_logins WHERE time_ms >= ?1",
-    PULL_JOBS: "SELECT uid FROM pull_jobs WHERE max(succeeded_ms, taken_ms) >= ?1",
-    RELEASE_0_5: "SELECT uid FROM last_uses WHERE time_ms >= ?1",
-}
+_USED = (
+    "SELECT uid FROM sessions UNION SELECT uid FROM last_logins WHERE time_ms >= ?1 "
+    "UNION SELECT uid FROM pull_jobs WHERE max(succeeded_ms, taken_ms) >= ?1 "
+    "UNION SELECT uid FROM last_uses WHERE time_ms >= ?1"
+)
 
 
 def delete_session(state: State, level: int, session: int) -> None:
@@ -36,16 +36,15 @@ def delete_session(state: State, level: int, session: int) -> None:
     state.db.execute("DELETE FROM sessions WHERE id = ?", (session,))
 
 
-def unused_since(db: sqlite3.Connection, level: int, since_ms: int) -> set[str]:
+def unused_since(db: sqlite3.Connection, since_ms: int) -> set[str]:
     """Returns the users who existed at that time, and have not been used since. Call it in a thread.
 
     A home gets its access time when the account is created, and only a client of that account can change it.
     """
-    used = ["SELECT uid FROM sessions", *(query for needed, query in _USES.items() if level >= needed)]
     return {
         name
         for (name,) in db.execute(
-            f"SELECT name FROM users WHERE uid NOT IN ({' UNION '.join(used)}) "
+            f"SELECT name FROM users WHERE uid NOT IN ({_USED}) "
             "AND (uid IN (SELECT uid FROM last_logins) OR (SELECT atime FROM inodes WHERE id = home) < ?1 / 1000)",
             (since_ms,),
         )

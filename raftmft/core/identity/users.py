@@ -12,7 +12,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import USER_ADD
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import EXPECTED_FILES, RELEASE_0_4, Handlers
+from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access import removed_senders
@@ -361,7 +361,6 @@ class Users:
 
 def search_users(
     db: sqlite3.Connection,
-    level: int,
     *,
     contains: str = "",
     after: str = "",
@@ -373,13 +372,12 @@ def search_users(
 
     They are ordered by name or by a key of ORDERS. This may read all users, so call it in a thread.
     """
-    order = order_by(sort, ORDERS if level >= EXPECTED_FILES else {**ORDERS, "last_login": "NULL"}, "name")
-    person = _PERSON_CONTAINS if level >= RELEASE_0_4 else "0"
+    order = order_by(sort, ORDERS, "name")
     return [
         name
         for (name,) in db.execute(
-            f"SELECT name FROM users WHERE name > ?1 AND (instr(lower(name), lower(?2)) OR {person}) {order} "
-            "LIMIT ?4 OFFSET ?5",
+            f"SELECT name FROM users WHERE name > ?1 AND (instr(lower(name), lower(?2)) OR {_PERSON_CONTAINS}) "
+            f"{order} LIMIT ?4 OFFSET ?5",
             (after, contains, contains.title(), limit, offset),
         )
     ]

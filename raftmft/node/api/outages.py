@@ -61,14 +61,12 @@ class Outage(NamedTuple):
 class Outages:
     """This member's outages and those that the others have reported. `run` must be running.
 
-    `may_send()` returns whether all members understand the message. `on_directory_works(name)` is called when another
-    member has reached a directory that this one reports as failing.
+    `on_directory_works(name)` is called when another member has reached a directory that this one reports as failing.
     """
 
-    def __init__(self, me: str, links: PeerLinks, may_send: Callable[[], bool]) -> None:
+    def __init__(self, me: str, links: PeerLinks) -> None:
         self._me = me
         self._links = links
-        self._may_send = may_send
         self._own: dict[Service, Outage] = {}
         self._reported: dict[str, Mapping[Service, Outage]] = {}
         self._working: set[Service] = set()
@@ -152,7 +150,7 @@ class Outages:
             outages = [[*service, *outage] for service, outage in self._own.items()]
             body = msgpack.packb([outages[-MAX_OUTAGES:], sorted(self._working)[:MAX_OUTAGES]])
             self._working.clear()
-            for member in self._links.connected() if self._may_send() else ():
+            for member in self._links.connected():
                 if not self._links.send(member, MESSAGE, body):
                     self._changed.set()  # a congested link stays up, so `link_up` would not repeat the message
             note_run()

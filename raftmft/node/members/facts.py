@@ -11,7 +11,6 @@ from raftmft.coordination.health import MemberCondition, MemberHealth
 from raftmft.coordination.routing import SERVING
 from raftmft.coordination.survival import ClusterModel, LayoutMember
 from raftmft.coordination.swim import CopyLag, DiskStatus, LoadReport, ShareStatus, member_tag
-from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
 from raftmft.immutable import immutable
 
@@ -50,7 +49,7 @@ class StatusFacts:
     replicas: int
     chunk_count: int
     voters: Sequence[str] = ()
-    level: int = BASELINE
+    level: int = 0
     content_bytes: int = 0
     without_udp: Sequence[str] = ()
     is_replicas_set: bool = False

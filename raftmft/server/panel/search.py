@@ -118,7 +118,7 @@ def _users(view: ConfigView, text: str, part: set[str] | None) -> Iterator[Hit]:
     catalog = view.catalog
     state = view.context.state
     former = dict(AccountNames(state, catalog).search(text))
-    found = {*search_users(view.db, view.level, contains=text), *former}
+    found = {*search_users(view.db, contains=text), *former}
     if part is not None:
         found &= {name for group in part for name in catalog.members(group)}
     exact = [name for name in found if text in (name, former.get(name))]

@@ -129,7 +129,7 @@ async def w(tmp_path, monkeypatch, autojump_clock, nursery, request):
     w.most = 0
     w.behave = works
     w.alive = {}
-    w.outages = {member: Outages(member, SimpleNamespace(on_message=lambda *_: None), bool) for member in IDS}
+    w.outages = {member: Outages(member, SimpleNamespace(on_message=lambda *_: None)) for member in IDS}
     listeners = []
 
     async def local(_, job):

@@ -64,7 +64,7 @@ def links() -> dict[str, Links]:
 
 @pytest.fixture
 async def pair(links, nursery) -> tuple[Outages, Outages]:
-    a, b = (Outages(name, Links(name, links), lambda: True) for name in "ab")
+    a, b = (Outages(name, Links(name, links)) for name in "ab")
     nursery.start_soon(a.run)
     nursery.start_soon(b.run)
     return a, b

@@ -115,7 +115,7 @@ async def test_the_connection_rate_and_bans_apply_to_the_clients_of_a_proxy(auto
 
 async def test_a_banned_proxy_is_reported_and_a_trusted_one_is_only_delayed(tmp_path):
     node = Node(tmp_path)
-    outages = Outages("a", SimpleNamespace(on_message=lambda *_: None), bool)
+    outages = Outages("a", SimpleNamespace(on_message=lambda *_: None))
     machine = node.machine
     node.ok(c.ConfigSet("guess.always", "none"))
     node.ok(c.ConfigSet("guess.ban_after", "3"))

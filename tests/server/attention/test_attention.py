@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def outages():
-    return Outages("id-n1", SimpleNamespace(on_message=lambda *_: None), lambda: True)
+    return Outages("id-n1", SimpleNamespace(on_message=lambda *_: None))
 
 
 @pytest.fixture

@@ -257,9 +257,9 @@ class UsersApi:
         first, most = (call.query.pop("offset", 0), call.query.pop("limit", None)) if is_filtered else (0, None)
 
         def search(view: ConfigView) -> list[str]:
-            names = search_users(view.db, view.level, **call.query)
+            names = search_users(view.db, **call.query)
             if unused_s:
-                unused = unused_since(view.db, view.level, now_ms() - 1000 * unused_s)
+                unused = unused_since(view.db, now_ms() - 1000 * unused_s)
                 names = [name for name in names if name in unused]
             if part is None:
                 return names[first:][:most]
