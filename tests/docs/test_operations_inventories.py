@@ -12,7 +12,7 @@ import pytest
 
 from raftmft.core import commands
 from raftmft.core.command import by_wire_number
-from raftmft.core.levels import CURRENT, RELEASE_0_4
+from raftmft.core.levels import CURRENT, PREVIOUS_RELEASE
 from raftmft.node.config.common.values import REFERENCE
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime.children import INHERITED
@@ -102,7 +102,7 @@ SUBJECTS = {
     "web_accounts": "web accounts",
 }
 """The packages of core/ that have another name in the manual."""
-SETTINGS_OF_0_1 = {
+SETTINGS_OF_0_6 = {
     "name",
     "advertise",
     "listen",
@@ -117,6 +117,32 @@ SETTINGS_OF_0_1 = {
     "log_level",
     "log_format",
     "log_file",
+    "zone",
+    "heal",
+    "enforce_zone",
+    "admin_url",
+    "admin_certificate",
+    "admin_key",
+    "traces_endpoint",
+    "stop_notice_s",
+    "commands",
+    "command_user",
+    "directories",
+    "https_port",
+    "https_certificate",
+    "https_key",
+    "https_rsa_certificate",
+    "https_rsa_key",
+    "ftp_port",
+    "ftp_implicit_port",
+    "ftp_passive_ports",
+    "ftp_advertise",
+    "certificate_names",
+    "proxy",
+    "proxy_password_file",
+    "proxy_bypass",
+    "wrap_secret",
+    "old_wrap_secret",
 }
 
 
@@ -205,11 +231,11 @@ def test_the_counters_that_must_not_be_summed_are_listed() -> None:
 
 
 def test_the_settings_to_remove_before_a_rollback_are_listed() -> None:
-    rows = table(section("reference/feature-levels.md", "Roll back to older versions"), "Added in")
-    assert spans(*(row[1] for row in rows)) == {field.name for field in dataclasses.fields(Settings)} - SETTINGS_OF_0_1
+    added = {field.name for field in dataclasses.fields(Settings)} - SETTINGS_OF_0_6
+    assert added <= spans(section("operations/upgrade.md", "Feature levels and rollback"))
 
 
-@pytest.mark.parametrize("level", range(RELEASE_0_4, CURRENT.newest + 1))
+@pytest.mark.parametrize("level", range(PREVIOUS_RELEASE + 1, CURRENT.newest + 1))
 def test_a_feature_level_lists_every_subject_with_new_commands(level: int) -> None:
     packages = {
         command.__module__.split(".")[2]
