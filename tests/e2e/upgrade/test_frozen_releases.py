@@ -1,6 +1,7 @@
 """The frozen data directory and backups of each release open whole in this version (tests/support/frozen/README.md)."""
 
 import json
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import pytest
 from raftmft.cli.server.dev import free_ports
 from raftmft.core.levels import CURRENT
 from raftmft.node.host.settings import FILE_NAME, load, render
-from tests.support.cluster.harness import wait_for
+from tests.support.cluster.harness import RAFTMFT, wait_for
 from tests.support.cluster.hosts import Host, port_options
 from tests.support.cluster.injection import FAST_SWEEP
 from tests.support.cluster.upgrades import agree_in
@@ -49,13 +50,18 @@ def start(hosts, host, contents, copies=True):
 
 def open_directory(hosts, version):
     unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
+    return start(hosts, unpacked_host(hosts), CONTENTS[version])
+
+
+def unpacked_host(hosts):
+    """Gives the unpacked data directory free ports."""
     host = Host("n1", hosts.folder / "data")
     names = ("sftp_port", "peer_port", "gossip_port", "admin_port", "https_port")
     settings = replace(load(host.data_dir), workers=1, **dict(zip(names, free_ports(len(names)), strict=True)))
     if settings.wrap_secret:
         settings = replace(settings, wrap_secret=f"file:{hosts.folder}/wrap.secret")
     (host.data_dir / FILE_NAME).write_text(render(settings))
-    return start(hosts, host, CONTENTS[version])
+    return host
 
 
 def restore(hosts, contents, *source, copies=True):
@@ -134,12 +140,10 @@ def assert_accepts_uploads(node, contents):
 
 def assert_backups_continue(node):
     """This version adds a snapshot to the release's repository."""
-    folder = node.hosts.folder
-    options = ("--passphrase-file", f"{folder}/pass", "--schedule", "off", "--take-over")
-    node.run("backup", "target", "add", "moved", f"{folder}/repository", *options)
-    node.run("backup", "run", "moved")
-    node.run("backup", "verify", "moved", "--read-data", "100%")
-    snapshots = node.hosts.json(node.host, "backup", "list", "moved")["snapshots"]
+    node.run("backup", "target", "set", "local", "--location", f"{node.hosts.folder}/repository", "--take-over")
+    node.run("backup", "run", "local")
+    node.run("backup", "verify", "local", "--read-data", "100%")
+    snapshots = node.hosts.json(node.host, "backup", "list", "local")["snapshots"]
     assert [snapshot["state"] for snapshot in snapshots] == ["good", "good"]
 
 
@@ -197,6 +201,38 @@ def test_a_cluster_of_0_2_0_has_no_record_of_key_exports_and_no_inline_uploads(h
     node = open_directory(hosts, "0.2.0")
     assert node.get("status")["key_export"]["state"] == "unknown"
     assert node.get("config/upload.inline")["value"] == "off"
+
+
+def test_a_file_that_0_4_0_imported_has_no_source_so_a_sync_needs_any_source_to_remove_it(hosts):
+    node = open_directory(hosts, "0.4.0")
+    (source := hosts.folder / "source").mkdir()
+    (source / "other").write_bytes(b"a sync refuses an empty source")
+    words = ("file", "import", str(source), "/ann/old", "--sync", "--yes")
+    assert b"use --sync --any-source" in hosts.run(*words, "--data-dir", str(node.host.data_dir)).stdout
+    assert hosts.json(node.host, *words, "--any-source")["removed"] == 1
+
+
+def test_a_gateway_of_0_4_0_stays_enrolled(hosts):
+    contents = json.loads((FROZEN / "gateway/0.4.0.json").read_text())
+    unpack(FROZEN / "gateway/0.4.0.tar.xz", hosts.folder)
+    host = unpacked_host(hosts)
+    (sftp_port,) = free_ports(1)
+    command = [*RAFTMFT, "gateway", "run", "--data-dir", str(hosts.folder / "gateway"), "--listen", "127.0.0.1"]
+    command += ["--member-port", str(cluster.GATEWAY_PORT), "--sftp-port", str(sftp_port)]
+    command += ["--https-port", "0", "--ftp-port", "0", "--ftp-implicit-port", "0"]
+    with cluster.frozen_ports(hosts), subprocess.Popen(command) as gateway:
+        try:
+            node = start(hosts, host, contents)
+            wanted = {
+                "fingerprint": contents["fingerprint"],
+                "members": ["n1"],
+                "ports": [{"protocol": "sftp", "port": sftp_port}],
+            }
+            wait_for("the gateway's link", lambda: node.get("gateways")["gateways"][0].items() >= wanted.items())
+            node.settings = replace(node.settings, sftp_port=sftp_port)
+            assert node.files("ann") == contents["files"]
+        finally:
+            gateway.kill()
 
 
 @pytest.mark.parametrize("version", having("repository"))

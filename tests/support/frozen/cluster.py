@@ -5,12 +5,11 @@ from __future__ import annotations
 import json
 import socket
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import pytest
 
 from raftmft.cli.server.dev import is_free
-from raftmft.node.host.settings import load
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.hosts import Host, Hosts
 from tests.support.frozen import FROZEN
@@ -19,6 +18,9 @@ from tests.support.frozen.reading import Node, unpack
 CONTENTS = json.loads((FROZEN / "cluster/0.3.0.json").read_text())
 NAMES = ("n1", "n2", "n3")
 """From the longest log to the shortest. n1 was the leader, and any two members have all acknowledged files."""
+GATEWAY_PORT = 9340
+"""The address at which the frozen node of gateway/ dials its gateway."""
+PORTS = range(9310, GATEWAY_PORT + 1)
 LONGEST_TEST_S = 600
 
 
@@ -41,25 +43,23 @@ class FrozenCluster:
         files[uncertain["user"]].pop(uncertain["path"], None)
         return files
 
-    def are_ports_free(self) -> bool:
-        return all(
-            is_free(port, allows_time_wait=True)
-            for host in (load(member.data_dir) for member in self.members)
-            for port in (host.sftp_port, host.peer_port, host.gossip_port, host.admin_port, host.https_port)
-        )
+
+@contextmanager
+def frozen_ports(hosts: Hosts) -> Iterator[None]:
+    """Gives one test at a time the ports that are stored in frozen data, where a test cannot change them."""
+    with socket.socket(socket.AF_UNIX) as lock:
+        wait_for("the end of another test with the frozen ports", lambda: _claim(lock), LONGEST_TEST_S)
+        wait_for("the frozen ports", lambda: all(is_free(port, allows_time_wait=True) for port in PORTS))
+        try:
+            yield
+        finally:
+            hosts.destroy()
 
 
 @pytest.fixture
 def frozen_cluster(hosts: Hosts) -> Iterator[FrozenCluster]:
-    """The log contains the members' ports, which cannot all change at once. So only one test at a time gets them."""
-    cluster = FrozenCluster(hosts)
-    with socket.socket(socket.AF_UNIX) as lock:
-        wait_for("the end of another test of the frozen cluster", lambda: _claim(lock), LONGEST_TEST_S)
-        wait_for("the ports of the frozen cluster", cluster.are_ports_free)
-        try:
-            yield cluster
-        finally:
-            hosts.destroy()
+    with frozen_ports(hosts):
+        yield FrozenCluster(hosts)
 
 
 def _claim(lock: socket.socket) -> bool:
