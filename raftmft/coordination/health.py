@@ -147,6 +147,8 @@ class HealthJudge:
         self._leads_since_s = 0.0
         self._blamed_leader = ""
         self._blamed_s = -math.inf
+        self._is_leader_suspect = False
+        """Whether most other members have at least half of LEADER_GAPS under this leader."""
         self._records: dict[str, _Record] = {}
         self._commits: deque[tuple[int, float]] = deque(maxlen=MAX_COMMITS)
         """Increasing indexes, with the time at which a member first reported each as applied."""
@@ -176,8 +178,7 @@ class HealthJudge:
         log_highs_ms = [work.log.high_ms for work in works.values()]
         content_highs_ms = [work.content.high_ms for work in works.values()]
         if leader and leader != self._leader:
-            self._leader = leader
-            self._leads_since_s = self._clock_s
+            self._note_new_leader(leader)
         gaps = [work.gaps for work in works.values()]
         # Soon after an election, some gaps are the previous leader's.
         has_current_gaps = any(gaps) and self._clock_s - self._leads_since_s >= limit_s / 2
@@ -257,12 +258,22 @@ class HealthJudge:
         _, committed_s = self._commits[bisect_right(self._commits, (applied, math.inf))]
         return max(0.0, self._clock_s - committed_s - report_age_s)
 
+    def _note_new_leader(self, leader: str) -> None:
+        # A leader may blame itself and hand over before the reports that it went by have reached this member.
+        if self._is_leader_suspect and self._clock_s - self._blamed_s >= BLAME_AGAIN_S:
+            self._blamed_leader = self._leader
+            self._blamed_s = self._clock_s
+        self._is_leader_suspect = False
+        self._leader = leader
+        self._leads_since_s = self._clock_s
+
     def _judge_leaders_link(self, leader: str, work: WorkReport, gaps: list[int]) -> _Finding | None:
         """`gaps` has the counts of all members. The lowest is taken as the leader's own."""
         others = sorted(gaps)[1:]
         if len(others) < 2 or work.pause_ms > MAX_LEADER_PAUSE_MS:
             return None
         median = others[(len(others) - 1) // 2]
+        self._is_leader_suspect = 2 * median >= LEADER_GAPS
         if 2 * others[0] < LEADER_GAPS or median < LEADER_GAPS:
             return None
         if leader != self._blamed_leader and self._clock_s - self._blamed_s < BLAME_AGAIN_S:

@@ -95,8 +95,9 @@ def test_overload_changes_no_leader_and_does_not_delay_the_replacement_of_a_kill
         assert cluster.run(1.5, lambda: cluster.leader() is not None)
 
 
-def test_the_leader_changes_only_once_if_all_links_are_lossy() -> None:
-    with judged_cluster(7, is_idle=True) as cluster:
+@pytest.mark.parametrize("seed", [4, 5, 7])
+def test_the_leader_changes_only_once_if_all_links_are_lossy(seed: int) -> None:
+    with judged_cluster(seed, is_idle=True) as cluster:
         for host in cluster.running():  # so that the gaps themselves cause no elections
             assert host.replica is not None
             host.replica.engine.timing = replace(cluster.timing, election_min_s=0.8)
