@@ -10,7 +10,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from scripts.dependencies import components, lockfile, notices
+from scripts.dependencies import components, lockfile, notices, update
 
 pytestmark = pytest.mark.slow
 
@@ -48,6 +48,27 @@ def test_the_tests_run_with_the_locked_versions():
 def test_an_unknown_group_is_named():
     with pytest.raises(SystemExit, match="has no group tset; choose from base, "):
         lockfile.select({"base", "tset"})
+
+
+def test_the_releases_that_a_bound_excludes_are_listed(monkeypatch, capsys):
+    releases = {"pinned": ["1.0", "1.1"], "bounded": ["1.9", "2.0"], "current": ["1.0"], "open": ["1.0", "2.0"]}
+
+    def resolve(requirements, preferred):
+        newest = {
+            one.name.lower(): max(one.specifier.filter(releases[one.name.lower()]))
+            for one in map(Requirement, requirements)
+        }
+        return lockfile.parse("".join(f"{name}=={version}\n" for name, version in newest.items()))
+
+    groups = {"base": ["pinned==1.0", "current>=1,<2", "open>=1"], "test": ["Bounded>=1,<2", "pinned==1.0"]}
+    monkeypatch.setattr(update, "resolve", resolve)
+    monkeypatch.setattr(update, "declared_groups", lambda: groups)
+    monkeypatch.setattr("sys.argv", ["lock", "--held-back"])
+    update.main()
+    assert capsys.readouterr().out.splitlines() == [
+        "Bounded>=1,<2 allows 1.9, but 2.0 is available",
+        "pinned==1.0 allows 1.0, but 1.1 is available",
+    ]
 
 
 @pytest.fixture(scope="module")
