@@ -11,7 +11,6 @@ import signal
 import socket
 import subprocess
 import time
-import warnings
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -248,7 +247,6 @@ class DevCluster:
 
     def _set_up_example(self, about: dict[str, Any], stop: _Stop) -> list[str]:
         """Runs only the unfinished steps, so that a restart keeps the user's changes. Returns the lines to print."""
-        warnings.filterwarnings("ignore", "DSA is deprecated")  # asyncssh imports it
         from raftmft.cli.server.example.site import ExampleSite  # its clients are slow to import
 
         site = self.example = ExampleSite(self.folder, self.folder.resolve() / EXAMPLE_SHARE, about, self._wait)

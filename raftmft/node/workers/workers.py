@@ -53,8 +53,6 @@ STALLED_CHECKS = 4
 LOGGED_CHECKS = 40
 HUNG_CHECKS = 480
 
-_WARNINGS = ("-W", "ignore:DSA is deprecated")
-"""asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(1 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
 """Makes glibc map each buffer of a megabyte separately, so that freeing it returns the memory to the kernel. By
 default, freeing the first one raises glibc's threshold, and later ones leave space in the heap that is never returned:
@@ -484,7 +482,6 @@ class Workers:
         try:
             process = subprocess.Popen(
                 python_command(
-                    *_WARNINGS,
                     "-m",
                     "raftmft.worker.main",
                     "--link-fd",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import TYPE_CHECKING
 
 from raftmft.outbound.remote.base import OnPassed, Remote
@@ -30,8 +29,7 @@ def connect(endpoint: Endpoint, on_passed: OnPassed = lambda step, detail: None)
 
         return DirectoryRemote(endpoint, on_passed)
     assert endpoint.kind == SFTP, endpoint.kind
-    with warnings.catch_warnings(action="ignore"):  # asyncssh refers to DSA, which cryptography deprecates
-        from raftmft.outbound.remote.sftp import SftpRemote
+    from raftmft.outbound.remote.sftp import SftpRemote
 
     return SftpRemote(endpoint, on_passed)
 

@@ -242,7 +242,7 @@ class SftpRemote:
                 path, f"the server ended it with an error ({clipped(error.reason, 80)})", "check the server's log"
             ) from None
 
-    async def _completed(self, directory: bytes, found: asyncssh.SFTPName) -> RemoteEntry:
+    async def _completed(self, directory: bytes, found: asyncssh.SFTPName[bytes]) -> RemoteEntry:
         """Asks for the attributes that a listing lacks. If the server does not send them, the listed ones apply."""
         name = os.fsencode(found.filename)
         attributes = found.attrs

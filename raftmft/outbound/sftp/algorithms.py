@@ -2,7 +2,7 @@
 
 By default, asyncssh's key exchanges, ciphers and MACs are used. These include diffie-hellman-group14-sha1 and
 hmac-sha1. Legacy algorithms follow them, and the client's order decides (RFC 4253, section 7.1), so a server that has a
-current algorithm never gets a legacy one. RC4 is never allowed.
+current algorithm never gets a legacy one. RC4 is never allowed. group_exchange.py limits the size of a server's group.
 """
 
 from __future__ import annotations
@@ -75,7 +75,9 @@ def connect_options(algorithms: Algorithms, *, is_fast: bool) -> dict[str, Any]:
     options = {"kex_algs": algorithms.key_exchanges, "encryption_algs": algorithms.ciphers, "mac_algs": algorithms.macs}
     if is_fast:
         options |= {"encryption_algs": [*_FAST_CIPHERS, *algorithms.ciphers], "compression_algs": ["none"]}
-    return options | ({"signature_algs": f"+{DSA}"} if DSA in algorithms.host_keys else {})
+    if old_signatures := [name for name in (SHA1_RSA, DSA) if name in algorithms.host_keys]:
+        options["pubkey_signature_algs"] = "+" + ",".join(old_signatures)
+    return options
 
 
 def offer_in(kexinit: bytes) -> Algorithms:

@@ -17,12 +17,19 @@ import asyncssh
 from raftmft.immutable import immutable
 from raftmft.outbound import dialer
 from raftmft.outbound.push_link import CredentialsRefused, ServerError, reason_of
-from raftmft.outbound.sftp import algorithms, tolerance
+from raftmft.outbound.sftp import algorithms, group_exchange, tolerance
 from raftmft.outbound.sftp.algorithms import DSA, SHA1_RSA, Algorithms
+from raftmft.outbound.sftp.group_exchange import LEAST_BITS, LEAST_LEGACY_BITS, GroupRequest
 from raftmft.outbound.sftp.link import Login
 
 OnVerified = Callable[[asyncssh.SSHClientConnection], None]
 MAX_SILENCE_S = 30
+_HANDSHAKE_ERRORS = (
+    asyncssh.HostKeyNotVerifiable,
+    asyncssh.KeyExchangeFailed,
+    asyncssh.ConnectionLost,
+    ConnectionError,
+)
 _ABOUT_CREDENTIALS = re.compile(r"(?i)(auth\w*|log[io]n) (fail|attempts)|password|\blocked")
 
 
@@ -58,27 +65,37 @@ class UnusableKey(ServerError):
 
 
 class _Client(asyncssh.SSHClient):
-    """Checks fingerprints, and records the host keys that were not pinned as public keys."""
+    """Checks the pins, and records the host keys that were not pinned as public keys.
 
-    def __init__(self, pins: list[str], on_verified: OnVerified | None) -> None:
+    asyncssh is given no known hosts, because it would then request only their types of keys.
+    """
+
+    def __init__(self, login: Login, known: list[asyncssh.SSHKey], on_verified: OnVerified | None) -> None:
         self.shown: list[asyncssh.SSHKey] = []
-        self._pins = pins
+        self.group = GroupRequest(LEAST_LEGACY_BITS if login.legacy_algorithms else LEAST_BITS)
+        self._pins = login.pins
+        self._known = known
         self._on_verified = on_verified
         self._connection: asyncssh.SSHClientConnection | None = None
 
     def connection_made(self, conn: asyncssh.SSHClientConnection) -> None:
         self._connection = conn
+        self.group.apply_to(conn)
         tolerance.accept_any_version_line(conn)
+        tolerance.accept_packets_during_key_exchanges(conn)
 
     def kbdint_auth_requested(self) -> Any:
         tolerance.accept_any_prompt(self._connection)
         return NotImplemented  # asyncssh answers with the password
 
     def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
+        if key in self._known:
+            return True
         self.shown.append(key)
         return key.get_fingerprint() in self._pins
 
     def begin_auth(self, username: str) -> None:
+        tolerance.offer_sha1_first_to_old_servers(self._connection)
         if self._on_verified and self._connection:
             self._on_verified(self._connection)
 
@@ -126,6 +143,7 @@ async def log_in(
     """Connects to a server that has a pinned host key. Raises ServerError, asyncssh.Error or OSError.
 
     A fingerprint does not say which of a server's keys it belongs to, so one key type after another is requested.
+    If the group exchange yields no acceptable group, the server's other key exchanges are tried.
     `on_verified` is called between the check of the host key and the login. `is_fast` prefers cheap ciphers.
     """
     try:
@@ -138,17 +156,17 @@ async def log_in(
         )
     except ValueError as error:
         raise UnusableKey(f"{error}; check {names.key_options}") from None
-    client = _Client(login.pins, on_verified)
+    client = _Client(login, known, on_verified)
     shown = client.shown
     allowed = algorithms.allowed(ssh_rsa=login.ssh_rsa, legacy=login.legacy_algorithms)
-    options = algorithms.connect_options(allowed, is_fast=is_fast)
     wanted = sorted(allowed.host_keys, key=lambda name: not any(name.encode() in pin.sig_algorithms for pin in known))
-    for _ in allowed.host_keys:
+    while True:  # each repetition has fewer key exchanges or host key types
+        client.group = GroupRequest(client.group.least_bits)
         try:
             return await asyncssh.connect(
                 sock=dial(login),
                 client_factory=lambda: client,
-                known_hosts=(known, [], []),
+                known_hosts=([], [], []),
                 server_host_key_algs=wanted,
                 username=login.user,
                 password=login.password or None,
@@ -160,24 +178,30 @@ async def log_in(
                 login_timeout=MAX_SILENCE_S,
                 keepalive_interval=MAX_SILENCE_S,
                 utf8_decode_errors=tolerance.DECODE_ERRORS,
-                **options,
+                **algorithms.connect_options(allowed, is_fast=is_fast),
             )
         except asyncssh.PermissionDenied:
             raise CredentialsRefused(
                 f"the server refused the login of {login.user}; "
                 f"check user, key and password{_hint_for_key(key, allowed, names)}"
             ) from None
-        except (asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError):
+        except (asyncssh.DisconnectError, ConnectionError) as error:
+            if client.group.has_failed:
+                fixed = [name for name in allowed.key_exchanges if not name.startswith(group_exchange.PREFIX)]
+                if set(fixed).isdisjoint(client.offer().key_exchanges):
+                    raise ServerError(_no_group(client.group, names)) from None
+                allowed = allowed._replace(key_exchanges=fixed)
+                continue
+            if not isinstance(error, _HANDSHAKE_ERRORS):
+                if not _ABOUT_CREDENTIALS.search(error.reason):  # such as OpenSSH's at MaxAuthTries
+                    raise
+                raise CredentialsRefused(
+                    f"the server refused the login of {login.user} ({reason_of(error)}); check user, key and password"
+                ) from None
             if not shown and (mismatch := _mismatch(client.offer(), allowed, names)):
                 raise ServerError(mismatch) from None
             if not shown or shown[-1].get_fingerprint() in login.pins:
                 raise
-        except asyncssh.DisconnectError as error:  # such as OpenSSH's at MaxAuthTries
-            if not _ABOUT_CREDENTIALS.search(error.reason):
-                raise
-            raise CredentialsRefused(
-                f"the server refused the login of {login.user} ({reason_of(error)}); check user, key and password"
-            ) from None
         others = [name for name in wanted if name.encode() not in shown[-1].sig_algorithms]
         if others in ([], wanted):
             break
@@ -201,6 +225,19 @@ def _mismatch(offer: Algorithms, allowed: Algorithms, names: OptionNames) -> str
         "the server has no supported algorithm; ask its operator to enable current ones (it offers "
         f"{unsupported if names.allow_legacy else refused})"
     )
+
+
+def _no_group(group: GroupRequest, names: OptionNames) -> str:
+    """Returns why the group exchange failed. It names an option only if that can help."""
+    advice = f"ask its operator for a group of {LEAST_BITS} bits or more"
+    may_allow = names.allow_legacy and group.least_bits > LEAST_LEGACY_BITS
+    if not group.received_bits:
+        problem = f"the server sent no Diffie-Hellman group of at least {group.least_bits} bits"
+        return f"{problem}; {advice}, or {names.allow_legacy}" if may_allow else f"{problem}; {advice}"
+    problem = f"the server's Diffie-Hellman group has only {group.received_bits} bits"
+    if may_allow and group.received_bits >= LEAST_LEGACY_BITS:
+        return f"{problem}; {advice}, or {names.allow_legacy} to accept it"
+    return f"{problem}; {advice}"
 
 
 def _hint_for_key(key: asyncssh.SSHKey | None, allowed: Algorithms, names: OptionNames) -> str:

@@ -17,7 +17,13 @@ from functools import partial
 import asyncssh
 
 from raftmft.outbound import network
-from raftmft.outbound.sftp.session import MAX_PENDING_PIECES, SftpClientSession, abandon, piece_bytes
+from raftmft.outbound.sftp.session import (
+    MAX_PENDING_PIECES,
+    SftpClientSession,
+    abandon,
+    piece_bytes,
+    read_request_bytes,
+)
 
 
 def read_to_end(
@@ -33,7 +39,7 @@ def read_to_end(
     does.
     """
     pending: deque[tuple[Future[bytes], int]] = deque()
-    step = piece_bytes(file.read_len)
+    step = piece_bytes(read_request_bytes(file))
     requested = offset
     try:
         while offset < end:
@@ -61,9 +67,8 @@ def read_to_end(
 
 async def read_range(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:
     """Returns `size` bytes, or fewer if the file ends. asyncssh's `read` can also return fewer before the end."""
-    blocks = [
-        (start, min(file.read_len, offset + size - start)) for start in range(offset, offset + size, file.read_len)
-    ]
+    step = read_request_bytes(file)
+    blocks = [(start, min(step, offset + size - start)) for start in range(offset, offset + size, step)]
     results = await asyncio.gather(*(_read_block(file, *block) for block in blocks), return_exceptions=True)
     parts = []
     for (_, count), result in zip(blocks, results, strict=True):

@@ -154,6 +154,18 @@ class SftpClientSession:
         await asyncio.sleep(0)  # the transport closes its socket in a callback
 
 
+def read_request_bytes(file: asyncssh.SFTPClientFile) -> int:
+    """Returns the size of the largest READ that the server accepts."""
+    assert file.read_len, "files are opened with the default block size"
+    return file.read_len
+
+
+def write_request_bytes(file: asyncssh.SFTPClientFile) -> int:
+    """Returns the size of the largest WRITE that the server accepts."""
+    assert file.write_len, "files are opened with the default block size"
+    return file.write_len
+
+
 def piece_bytes(request_bytes: int) -> int:
     """Returns a multiple of the server's request size, so that no piece ends with a small request."""
     return network.PIECE_BYTES // request_bytes * request_bytes or network.PIECE_BYTES

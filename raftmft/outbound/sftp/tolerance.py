@@ -2,6 +2,8 @@
 
 - The version line, banners, prompts and status messages may have any encoding.
 - The prompt for the password may be in any language.
+- A server that announces no signature algorithms probably knows only SHA-1 for RSA keys.
+- After the login, a server may go on sending other packets during a key exchange.
 - An SFTP status may lack its language tag, and a reply may end with padding or a flag of a later version.
 - A listing may end with an empty batch instead of EOF.
 - A server may announce the extension "limits" and then refuse it.
@@ -17,7 +19,7 @@ from typing import Any
 
 import asyncssh
 from asyncssh.auth import MSG_USERAUTH_INFO_REQUEST
-from asyncssh.constants import FXP_STATUS
+from asyncssh.constants import FXP_STATUS, MSG_KEXINIT
 from asyncssh.packet import Boolean, PacketDecodeError, SSHPacket, String, UInt32
 from asyncssh.sftp import SFTPClientHandler
 
@@ -40,10 +42,31 @@ def accept_any_version_line(connection: Any) -> None:
         connection._inpbuf = line.translate(_AS_ASCII) + end + rest
         has_progressed = receive()
         if connection._server_version:
-            connection._server_version = line.removesuffix(b"\r")
+            connection._server_version = bytes(line.removesuffix(b"\r"))
         return bool(has_progressed)
 
     connection._recv_handler = receive_version
+
+
+def accept_packets_during_key_exchanges(connection: Any) -> None:
+    """Call it before the connection has received anything. It applies after the login, where the previous keys protect
+    such packets.
+    """
+
+    async def process_kexinit(_: object, kind: int, number: int, packet: SSHPacket) -> None:
+        if connection._kex or connection._next_recv_encryption:
+            raise asyncssh.ProtocolError("Key exchange already in progress")
+        await connection._process_kexinit(kind, number, packet)
+        if connection._auth_complete:
+            connection._kexinit_received = False  # while it is set, asyncssh accepts only the key exchange
+
+    connection._packet_handlers = {**connection._packet_handlers, MSG_KEXINIT: process_kexinit}
+
+
+def offer_sha1_first_to_old_servers(connection: Any) -> None:
+    """Call it when the login begins. If SHA-1 is allowed, it is the last of the keys, and a refusal may be counted."""
+    if not connection._server_sig_algs:
+        connection._client_keys.reverse()
 
 
 def accept_any_prompt(connection: Any) -> None:

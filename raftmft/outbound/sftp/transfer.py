@@ -26,6 +26,7 @@ import asyncssh
 from raftmft.immutable import immutable
 from raftmft.outbound.push_link import READ_BACK_SHARE, PushJournal, PushSource, PushStage
 from raftmft.outbound.sftp.reading import read_range
+from raftmft.outbound.sftp.session import write_request_bytes
 
 MAX_WRITE_BYTES = 256 << 10
 MAX_PENDING_BYTES = 4 << 20
@@ -225,7 +226,7 @@ class Transfer:
         acknowledged = replace(self._journal.progress, stage=PushStage.WRITING, offset=offset, digest=source.digest)
         until_next_note_bytes = MAX_PENDING_BYTES + NOTE_EVERY_BYTES  # the process can be killed at any time
         note(until_next_note_bytes)
-        block_bytes = min(file.write_len, MAX_WRITE_BYTES)
+        block_bytes = min(write_request_bytes(file), MAX_WRITE_BYTES)
         max_pending = min(MAX_PENDING_WRITES, MAX_PENDING_BYTES // block_bytes)
         pending: deque[tuple[asyncio.Task[int], int, str]] = deque()
         try:

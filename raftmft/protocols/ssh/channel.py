@@ -1,6 +1,6 @@
 """An SSH channel whose window limits the data that was received but not yet read.
 
-asyncssh 2.24 restores the whole window whenever one piece is read, although the rest is still in memory. A client that
+asyncssh restores the whole window whenever one piece is read, although the rest is still in memory. A client that
 sends faster than its uploads are stored could therefore queue megabytes at each pause, without limit. This channel
 counts the waiting bytes against the window.
 
@@ -11,6 +11,7 @@ and then sends each packet with its own system call. This channel sends views of
 from __future__ import annotations
 
 import inspect
+from collections import deque
 from typing import Any
 
 import asyncssh
@@ -20,11 +21,12 @@ from asyncssh.packet import String, UInt32
 from raftmft.files.write.buffers import MAX_WINDOW_BYTES, WorkerBudget
 
 WINDOW_BYTES = MAX_WINDOW_BYTES
-PIECE_BYTES = 32 << 10
 EARLY_BYTES = 64 << 10
 """The most that a client may send before it has requested a subsystem."""
 BINARY_CHANNEL: dict[str, Any] = {
     "allow_pty": False,
+    "accept_env": (),
+    "set_env": {},
     "line_editor": False,
     "line_echo": False,
     "line_history": 0,
@@ -32,8 +34,6 @@ BINARY_CHANNEL: dict[str, Any] = {
     "encoding": None,
 }
 """The arguments for a channel without a terminal or an environment."""
-if "accept_env" in inspect.signature(asyncssh.SSHServerChannel.__init__).parameters:  # from asyncssh 2.24.2 on
-    BINARY_CHANNEL |= {"accept_env": (), "set_env": {}}
 
 
 def assert_patched_names() -> None:
@@ -41,12 +41,12 @@ def assert_patched_names() -> None:
     source = inspect.getsource(asyncssh.channel)
     for line in (
         "self._recv_buf.append((data, datatype))",
-        "self._deliver_data(*self._recv_buf.pop(0))",
-        "if self._recv_window < self._init_recv_window / 2:",
+        "self._deliver_data(*self._recv_buf.popleft())",
+        "self._recv_window < self._init_recv_window / 2",
         "self._recv_paused: Union[bool, str] = 'starting'",
         "self._session.data_received(decoded_data, datatype)",
         "self._send_window += adjust",
-        "while self._send_buf and self._send_window:",
+        "self._recv_window -= len(data)",
         "self._send_buf_len -= len(data)",
     ):
         assert line in source, f"asyncssh's channel has changed: {line}"
@@ -60,7 +60,7 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
     expected_bytes = 0
     """How much data the session needs to complete a request whose beginning it has."""
     _conn: Any
-    _send_buf: list[tuple[Any, asyncssh.DataType]]
+    _send_buf: deque[tuple[Any, asyncssh.DataType]]
     _session: Any
     _waiting_bytes = 0
     _budget: WorkerBudget | None = None
@@ -86,22 +86,11 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
         super()._cleanup(exc)
 
     def _accept_data(self, data: Any, datatype: Any = None) -> None:
-        count = len(self._recv_buf)
         super()._accept_data(data, datatype)
-        if len(self._recv_buf) > count:
+        if self._recv_buf and self._send_state not in ("close_pending", "closed"):  # otherwise delivered or discarded
             self._waiting_bytes += len(data)
-            self._join_small()
             if self._recv_paused == "starting" and self._waiting_bytes > EARLY_BYTES:
                 raise asyncssh.ProtocolError("Received data before a subsystem was requested")
-
-    def _join_small(self) -> None:
-        """Merges small pieces, because a window full of one-byte pieces would use a hundred times its size."""
-        if len(self._recv_buf) > 1:
-            (before, kind), (last, same) = self._recv_buf[-2:]
-            if kind == same and len(before) + len(last) <= PIECE_BYTES:
-                joined = before if isinstance(before, bytearray) else bytearray(before)
-                joined += last
-                self._recv_buf[-2:] = [(joined, kind)]  # type: ignore[list-item]
 
     def _deliver_data(self, data: bytes, datatype: Any) -> None:
         # If the buffer is empty, this piece has just arrived and was never counted. Otherwise it is the oldest piece.
@@ -138,13 +127,13 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
     def write(self, data: Any, datatype: Any = None) -> None:
         """Sends data like asyncssh, but does not copy `bytes`."""
         size = len(data)
-        if datatype is not None or self._send_state != "open" or not size:
+        if self._send_state != "open" or not size:
             super().write(data, datatype)
-        elif size <= self._send_window and not self._send_buf:
+        elif datatype is None and size <= self._send_window and not self._send_buf:
             self._send_window -= size
             self._conn.send_data(self._send_chan, (data,), self._send_pktsize)
         else:
-            self._send_buf.append((bytes(data), None))
+            self._send_buf.append((bytes(data), datatype))
             self._send_buf_len += size
             self._flush_send_buf()
 
@@ -170,7 +159,7 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
             size = most_bytes
             self._send_buf[0] = view[size:], datatype
         else:
-            del self._send_buf[0]
+            self._send_buf.popleft()
         self._send_buf_len -= size
         self._send_window -= size
         return view[:size]
@@ -180,7 +169,3 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
         command = packet.get_string()
         packet.check_end()
         return bool(self._start_session(command=command.decode("utf-8", "surrogateescape")))
-
-    def _process_env_request(self, packet: Any) -> bool:
-        """Refuses environment variables, because asyncssh would store any number of them."""
-        return False

@@ -1,6 +1,6 @@
 """The fast path for encrypted SSH packets. Most of a transfer's CPU time is spent between the socket and the channel.
 
-For each packet, asyncssh 2.24 creates a new cipher or HMAC object, copies all buffered input, and requests random
+For each packet, asyncssh creates a new cipher or HMAC object, copies the input several times, and requests random
 padding. It also sends an empty packet before each real one, which only CBC needs. This module uses one cipher object
 per key (ciphers.py), splits the input with memory views, and passes file content directly between the channel and the
 cipher. Consecutive packets with data or window adjustments for one channel form a *run*, which the channel gets in one
@@ -13,7 +13,6 @@ import asyncio
 import inspect
 import os
 import struct
-import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -43,14 +42,17 @@ def assert_patched_names() -> None:
     connection = inspect.getsource(asyncssh.connection)
     for line in (
         "packet_data = self._recv_encryption.decrypt_packet(",
-        "self._packet = self._inpbuf[:self._recv_blocksize]",
+        "rest = self._consume_input(rem - self._recv_macsize)",
         "rem = 4 + self._pktlen + self._recv_macsize - self._recv_blocksize",
         "self._recv_seq = (seq + 1) & 0xffffffff",
         "self._send_seq = (seq + 1) & 0xffffffff",
         "self._rekey_bytes_sent += pktlen",
-        "self.send_packet(MSG_IGNORE, String(b''))",
+        "self._rekey_bytes_recv += self._pktlen",
+        "def _check_rekey(self)",
+        "self._send_packet(MSG_IGNORE, (String(b''),))",
+        "self._deferred_packets.append((pkttype, args, handler))",
         "if pkttype > MSG_USERAUTH_LAST:",
-        "self._inpbuf += data\n\n        self._recv_data()",
+        "self._inpbuf += data",
     ):
         assert line in connection, f"asyncssh's packet handling has changed: {line}"
     cipher = inspect.getsource(asyncssh.crypto.cipher)
@@ -63,7 +65,7 @@ def assert_patched_names() -> None:
     ):
         assert line in cipher, f"asyncssh's cipher has changed: {line}"
     mac = inspect.getsource(asyncssh.mac)
-    for line in ("self._hash_size = hash_size", "self._hash_alg = hash_alg", "self._umac_alg = umac_alg"):
+    for line in ("self._hash_size = hash_size", "self._hash_alg: Any = hash_alg", "self._umac_alg = umac_alg"):
         assert line in mac, f"asyncssh's MAC has changed: {line}"
 
 
@@ -103,6 +105,12 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         finally:
             self._inpbuf = bytes(self._inpbuf)  # other connections read into the same buffer
 
+    def _consume_input(self, size: int) -> bytes:
+        """Takes bytes from the input, which is not the `bytearray` that asyncssh expects."""
+        data = bytes(self._inpbuf[:size])
+        self._inpbuf = self._inpbuf[size:]
+        return data
+
     def _recv_pkthdr(self) -> bool:
         """Processes a run of encrypted packets, and the packet that ends it. Returns whether more may be processed."""
         cipher = self._recv_encryption
@@ -115,7 +123,7 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
             return has_more
         self._expected_bytes = 0
         self._pktlen = len(cipher.opened)
-        self._packet, self._inpbuf = bytes(self._inpbuf[:BLOCK_BYTES]), self._inpbuf[BLOCK_BYTES:]
+        self._packet = self._consume_input(BLOCK_BYTES)
         return self._recv_packet()
 
     def _receive_run(self, cipher: PacketCipher) -> bool:
@@ -172,6 +180,8 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         else:
             has_more = False
         self._inpbuf = arrived[start:]
+        if self._kex_complete:
+            self._rekey_bytes_recv += start
         if channel is not None:
             self._expected_bytes = channel.take(pieces, data_bytes, adjustment, has_more)
         return has_more
@@ -183,13 +193,17 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         return None
 
     def send_packet(self, pkttype: int, *args: Any, handler: Any = None) -> None:
-        """Sends a packet, on the fast path if possible. IGNORE packets are dropped."""
+        """Sends a packet, on the fast path if possible."""
         if pkttype > MSG_USERAUTH_LAST and (cipher := self._fast_path_cipher()) is not None:
             payload = b"".join(args)
             padding = _padding_bytes(cipher, 2 + len(payload))
             self._write(self._encrypt(cipher, b"".join((bytes((padding, pkttype)), payload, _PADDINGS[padding]))))
-        elif pkttype != MSG_IGNORE:
+        else:
             super().send_packet(pkttype, *args, handler=handler)
+
+    def _send_packet(self, pkttype: int, args: Sequence[bytes], handler: Any = None) -> None:
+        if pkttype != MSG_IGNORE:
+            super()._send_packet(pkttype, args, handler)
 
     def send_data(self, channel: int, blocks: Sequence[bytes | memoryview], most_bytes: int) -> None:
         """Sends blocks of data in packets of at most `most_bytes`, with one system call if possible.
@@ -222,13 +236,15 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         self._write(buffers)
 
     def _fast_path_cipher(self) -> PacketCipher | None:
-        """Returns the cipher if the fast path applies: after the login, with no compression and no key exchange due."""
+        """Begins a key exchange if one is due, and returns the cipher if the fast path applies.
+
+        It does not apply before the login, with compression, or during a key exchange. After a key exchange, asyncssh
+        sends the deferred packets in several steps, and new ones must not overtake them.
+        """
         if type(self._send_encryption) in REPLACEMENTS:
             self._send_encryption = in_place_of(self._send_encryption)
-        is_rekey_due = self._rekey_bytes_sent >= self._rekey_bytes or (
-            self._rekey_seconds and time.monotonic() >= self._rekey_time
-        )
-        if is_rekey_due or self._compressor or not (self._auth_complete and self._kex_complete):
+        self._check_rekey()
+        if self._deferred_packets or self._compressor or not (self._auth_complete and self._kex_complete):
             return None
         cipher: PacketCipher = self._send_encryption
         return cipher

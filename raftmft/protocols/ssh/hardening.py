@@ -1,15 +1,14 @@
 """Limits that protect asyncssh's server from hostile clients.
 
-asyncssh assumes that a client waits for replies and sends packets of a reasonable size. A single connection could block
-all others on its worker or exhaust its memory, in some cases before logging in. This module limits each case:
+asyncssh's own limits still let a single connection block all others on its worker or use much of its memory, in some
+cases before logging in. This module limits each case:
 
-- *Turns*: asyncssh processes all received data before it serves another connection, and 8 MiB of tiny packets take ten
-  seconds. Here, a connection yields to the others whenever its input has taken TURN_S.
+- *Turns*: asyncssh serves another connection after a number of packets, however long they take. Here, a connection
+  yields to the others whenever its input has taken TURN_S.
 - *Buffers*: input accumulates while a packet awaits its reply, and replies accumulate during a key exchange. Too much
-  input pauses reading, and too many replies end the connection.
+  input pauses reading, and too many replies end the connection, long before asyncssh's limit of 128 MiB.
 - *Login*: a login request abandons the previous one (RFC 4252, section 5.1) without a failure that could be counted, so
-  the requests are counted instead. A second key exchange before the login is refused: it only wastes CPU time.
-- *Channels*: sending a file in one-byte packets takes minutes of CPU time, so packets have a minimum size.
+  the requests are counted instead.
 - *Host key proofs*: each key in a request costs a signature, so the request has a maximum size.
 """
 
@@ -23,7 +22,6 @@ import time
 from typing import Any
 
 import asyncssh
-from asyncssh.constants import MSG_CHANNEL_OPEN, MSG_KEXINIT, OPEN_RESOURCE_SHORTAGE
 from asyncssh.packet import SSHPacket
 
 from raftmft.files.write.buffers import WorkerBudget
@@ -38,8 +36,6 @@ MAX_DEFERRED = 1000
 """Limits the replies that wait for a key exchange. A client that follows RFC 4253, section 7.1, causes only a few."""
 MAX_LOGIN_REQUESTS = 64
 """Limits the login requests of one connection, including abandoned ones and those that only offer a key."""
-LEAST_PACKET_BYTES = 1024
-"""The smallest maximum packet size that a client may set for a channel. All known clients accept at least 16 KiB."""
 MAX_PROVEN_BYTES = 8 << 10
 MAX_ASKED_BYTES = 1024
 """An upper bound for the size of two keepalive requests on the wire."""
@@ -54,6 +50,8 @@ def assert_patched_names() -> None:
     for name in (
         "_recv_data",
         "_recv_pkthdr",
+        "_yield_recv",
+        "_limit_recv",
         "_finish_userauth",
         "_keepalive_timer_callback",
         "_reset_keepalive_timer",
@@ -63,9 +61,9 @@ def assert_patched_names() -> None:
     source = inspect.getsource(asyncssh.connection)
     for line in (
         "self._inpbuf += data",
-        "while self._inpbuf and self._recv_handler():",
+        "self._yield_recv()",
         "self._recv_handler = self._recv_pkthdr",
-        "self._deferred_packets.append((pkttype, args))",
+        "self._deferred_packets.append((pkttype, args, handler))",
         "return self._finish_userauth(begin_auth, method, packet)",
         "self._keepalive_count += 1",
     ):
@@ -112,6 +110,17 @@ class HardenedConnection(EncryptedConnection):
         """Processes the next run of packets, unless this connection's turn is over."""
         return time.monotonic() < self._turn_ends_s and super()._recv_pkthdr()
 
+    def _yield_recv(self) -> None:
+        """Ends the turn. asyncssh's version would resume reading afterwards, whatever other reasons are set."""
+        self._turn_ends_s = 0.0
+
+    def _limit_recv(self) -> None:
+        """Pauses reading while too much input is waiting. It replaces asyncssh's version for the same reason."""
+        if self._inpbuf and len(self._inpbuf) > MAX_UNPARSED_BYTES:
+            self.pause_for("unparsed")
+        elif self._pause_reasons:
+            self.resume_for("unparsed")
+
     def _next_turn(self) -> None:
         self._turn_left_s = TURN_S
         self.resume_for("turn")
@@ -145,15 +154,13 @@ class HardenedConnection(EncryptedConnection):
         # Unused time is carried over, so that a connection that sends little needs no callback to begin its next turn.
         self._arrived_s = time.monotonic()
         self._turn_ends_s = self._arrived_s + self._turn_left_s
+        self._reset_keepalive_timer()
         super()._recv_data()
         self._turn_left_s = self._turn_ends_s - time.monotonic()
         if self._turn_left_s <= 0 and "turn" not in self._pause_reasons:
             self.pause_for("turn")
             self._loop.call_soon(self._next_turn)
-        if self._inpbuf and len(self._inpbuf) > MAX_UNPARSED_BYTES:
-            self.pause_for("unparsed")
-        elif self._pause_reasons:
-            self.resume_for("unparsed")
+        self._limit_recv()
         if self._deferred_packets and len(self._deferred_packets) > MAX_DEFERRED:
             self._deferred_packets.clear()
             self.disconnect(asyncssh.DISC_PROTOCOL_ERROR, "Too many requests during a key exchange")
@@ -185,35 +192,8 @@ class HardenedConnection(EncryptedConnection):
             return
         await super()._finish_userauth(begin_auth, method, packet)
 
-    def _guard_kexinit(self, kind: int, number: int, packet: SSHPacket) -> Any:
-        if self._session_id and not self._auth_complete:
-            raise asyncssh.ProtocolError("Rekeying is not allowed before authentication")
-        return asyncssh.SSHServerConnection._packet_handlers[MSG_KEXINIT](self, kind, number, packet)
-
-    def _guard_channel_open(self, kind: int, number: int, packet: SSHPacket) -> Any:
-        ahead = SSHPacket(packet.get_remaining_payload())
-        ahead.get_string()
-        channel = ahead.get_uint32()
-        _ = ahead.get_uint32()
-        packet_bytes = ahead.get_uint32()
-        if packet_bytes < LEAST_PACKET_BYTES:
-            self.send_channel_open_failure(
-                channel,
-                OPEN_RESOURCE_SHORTAGE,
-                f"Maximum packet size must be at least {LEAST_PACKET_BYTES} bytes",
-                "en-US",
-            )
-            return None
-        return asyncssh.SSHServerConnection._packet_handlers[MSG_CHANNEL_OPEN](self, kind, number, packet)
-
     def _process_hostkeys_prove_00_at_openssh_dot_com_global_request(self, packet: SSHPacket) -> None:
         if len(packet.get_remaining_payload()) > MAX_PROVEN_BYTES:
             self._report_global_response(False)
         else:
             super()._process_hostkeys_prove_00_at_openssh_dot_com_global_request(packet)
-
-    _packet_handlers: Any = {
-        **asyncssh.SSHServerConnection._packet_handlers,
-        MSG_KEXINIT: _guard_kexinit,
-        MSG_CHANNEL_OPEN: _guard_channel_open,
-    }

@@ -49,6 +49,17 @@ def log_mismatch(address: str, version: str, kexinit: bytes, kinds: Iterable[str
     )
 
 
+def log_small_group(address: str, version: str) -> None:
+    """Logs at a limited rate that a client accepts none of the groups of the group exchange."""
+    _log.say(
+        "a client at %s (%s) accepts no Diffie-Hellman group of 2048 to 8192 bits; no setting would allow it, so it "
+        "must be updated or prefer another key exchange",
+        address,
+        clipped(version, 64),
+        extra=fields(address=address),
+    )
+
+
 def ways(
     kex: list[str], keys: list[str], ciphers: list[str], macs: list[str], kinds: tuple[str, ...], present: str
 ) -> Iterator[str]:

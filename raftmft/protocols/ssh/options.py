@@ -97,9 +97,14 @@ def server_options(settings: Settings, banner: str, make_server: Callable[[], as
         encryption_algs=algorithms.encryption,
         mac_algs=algorithms.macs,
         kex_algs=[name for name in algorithms.kex if name.encode() in get_kex_algs()],
-        signature_algs=algorithms.signatures,
+        server_host_key_algs=algorithms.signatures,
+        pubkey_signature_algs=algorithms.signatures,
         compression_algs=None,
         login_timeout=0,
+        # The node limits the connections that have not logged in, and server.py limits attempts and channels.
+        max_startups=None,
+        max_auth_tries=None,
+        max_sessions=None,
         keepalive_interval=settings.keepalive_s,
         keepalive_count_max=KEEPALIVES_MISSED,
         line_editor=False,
@@ -116,12 +121,9 @@ def server_options(settings: Settings, banner: str, make_server: Callable[[], as
         public_key_auth=True,
         password_auth=True,
     )
-    # asyncssh would also use the keys that are only announced, and would use SHA-1 with RSA keys.
+    # asyncssh would also use the keys that are only announced.
     identity = {key.public_data for key in used}
     for name, pair in list(options.server_host_keys.items()):
-        if pair.public_data not in identity or name.decode() not in algorithms.signatures:
+        if pair.public_data not in identity:
             del options.server_host_keys[name]
-    for data, pair in list(options.all_server_host_keys.items()):
-        if not any(name.decode() in algorithms.signatures for name in pair.host_key_algorithms):
-            del options.all_server_host_keys[data]
     return options

@@ -3,8 +3,8 @@
 The node decides whether a key is authorized for this user, address and time
 (core/identity/credentials/key_authorization.py). It does so before a signature is requested, and again when the login
 is committed. This module does the cryptographic checks: that the client has the private key, and that the authority
-signed the certificate. asyncssh's own checks are not used, because they accept SHA-1 and certificates without
-principals, and mistake the address of a relay for that of the client.
+signed the certificate. asyncssh's own checks are not used, because they mistake the address of a relay for that of the
+client.
 """
 
 from __future__ import annotations

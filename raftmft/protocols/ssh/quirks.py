@@ -5,6 +5,8 @@
 - paramiko requests the service "ssh-userauth" before each login attempt. asyncssh accepts only one such request since
   CVE-2023-46446, in which an attacker who logged in before encryption began could take over a client's session. A
   repeated request is therefore accepted only after encryption has begun and before a login, and it has no effect.
+- paramiko replies to a keepalive request even if it has just begun a key exchange, which RFC 4253, section 7.1,
+  forbids. Such packets are accepted after the login, where the previous keys protect them.
 """
 
 from __future__ import annotations
@@ -15,7 +17,13 @@ import time
 from typing import Any
 
 import asyncssh
-from asyncssh.constants import MSG_REQUEST_FAILURE, MSG_REQUEST_SUCCESS, MSG_SERVICE_ACCEPT, MSG_SERVICE_REQUEST
+from asyncssh.constants import (
+    MSG_KEXINIT,
+    MSG_REQUEST_FAILURE,
+    MSG_REQUEST_SUCCESS,
+    MSG_SERVICE_ACCEPT,
+    MSG_SERVICE_REQUEST,
+)
 from asyncssh.packet import SSHPacket, String
 
 from raftmft.protocols.ssh.hardening import HardenedConnection
@@ -37,6 +45,8 @@ def assert_patched_names() -> None:
         "if service != self._next_service:",
         "self.create_task(self._make_keepalive_request())",
         "self._auth_in_progress = True",
+        "self._kexinit_received = True",
+        "self._next_recv_encryption = None",
     ):
         assert line in source, f"asyncssh's connection has changed: {line}"
 
@@ -92,8 +102,16 @@ class TolerantConnection(HardenedConnection):
         self.send_packet(MSG_SERVICE_ACCEPT, String(USERAUTH))
         return None
 
+    async def _take_kexinit(self, kind: int, number: int, packet: SSHPacket) -> None:
+        if self._kex or self._next_recv_encryption:
+            raise asyncssh.ProtocolError("Key exchange already in progress")
+        await self._process_kexinit(kind, number, packet)
+        if self._auth_complete:
+            self._kexinit_received = False  # while it is set, asyncssh accepts only the packets of the key exchange
+
     _packet_handlers: Any = {
         **HardenedConnection._packet_handlers,
+        MSG_KEXINIT: _take_kexinit,
         MSG_SERVICE_REQUEST: _take_service_request,
         MSG_REQUEST_SUCCESS: _take_answer,
         MSG_REQUEST_FAILURE: _take_answer,

@@ -49,7 +49,7 @@ _Result = TypeVar("_Result")
 IDLE_S = 5.0
 """A draining worker ends sessions that have no open file and were silent this long. A reply takes less time."""
 MAX_CHANNELS = 10
-"""The same as sshd's MaxSessions."""
+"""The same as sshd's MaxSessions. asyncssh's own limit would not count a closed channel whose data is still unread."""
 MAX_PASSWORDS = 6
 MAX_OFFERS = 24
 """Limits the failed attempts of any kind on one connection. It is high because agents offer many keys."""
@@ -95,11 +95,12 @@ def assert_patched_names() -> None:
         "self._transport:",
         "self._login_timer:",
         "self._session_id",
+        "self._deferred_packets:",
     } <= names, "asyncssh renamed its state"
 
 
 class SshConnection(GcmPreferringConnection):
-    """One SSH connection. `is_clear` is set while no key exchange is in progress and the peer is reading."""
+    """One SSH connection. `is_clear` is set while no key exchange delays the output and the peer is reading."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: AcceptedClient, timings: ProtocolTimings
@@ -163,20 +164,24 @@ class SshConnection(GcmPreferringConnection):
     def resume_writing(self) -> None:
         """Called when the send buffer has drained."""
         self._is_full = False
-        if self._kex_complete:
-            self.is_clear.set()
+        self._set_if_clear()
         self.resume_for("full")
 
     def _send_kexinit(self) -> None:
-        self.is_clear.clear()  # asyncssh buffers without limit whatever is sent during a key exchange
+        self.is_clear.clear()  # asyncssh buffers whatever is sent during a key exchange
         super()._send_kexinit()
 
     def _send_deferred_packets(self) -> None:
         super()._send_deferred_packets()
-        if self._kex_complete and not self._is_full:
+        self._set_if_clear()
+
+    def _set_if_clear(self) -> None:
+        if self._kex_complete and not self._deferred_packets and not self._is_full:
             self.is_clear.set()
 
-    async def validate_public_key(self, username: str, key_data: bytes, msg: bytes, signature: bytes) -> bool:
+    async def validate_public_key(
+        self, username: str, alg: bytes, key_data: bytes, msg: bytes, signature: bytes
+    ) -> bool:
         """Replaces asyncssh's checks of keys and certificates with those of public_keys.py."""
         owner = self.get_owner()
         signed = asyncssh.packet.String(self._session_id) + msg if msg else b""

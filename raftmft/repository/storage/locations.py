@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -204,9 +203,8 @@ def _open_bucket(location: StorageLocation, resolve: Resolve | None, pace: Pace,
 
 
 def _open_sftp(location: StorageLocation, resolve: Resolve | None, pace: Pace) -> Storage:
-    with warnings.catch_warnings(action="ignore"):  # asyncssh refers to DSA, which cryptography deprecates
-        from raftmft.outbound.sftp.link import Login
-        from raftmft.repository.storage.sftp import SftpStorage
+    from raftmft.outbound.sftp.link import Login
+    from raftmft.repository.storage.sftp import SftpStorage
 
     server = urls.server_of(location.url)
     secrets = location.secrets

@@ -30,7 +30,13 @@ from raftmft.outbound.push_link import CredentialsRefused, PushError
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, log_in
 from raftmft.outbound.sftp.reading import read_to_end
-from raftmft.outbound.sftp.session import MAX_PENDING_PIECES, SftpClientSession, abandon, piece_bytes
+from raftmft.outbound.sftp.session import (
+    MAX_PENDING_PIECES,
+    SftpClientSession,
+    abandon,
+    piece_bytes,
+    write_request_bytes,
+)
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import StorageError
 from raftmft.repository.storage.urls import SftpUrl
@@ -202,7 +208,7 @@ class SftpStorage:
         attributes = asyncssh.SFTPAttrs(permissions=FILE_MODE)
         file = session.call(lambda: session.sftp.open(path, _NEW_FILE, attributes, encoding=None))
         view = memoryview(data).cast("B")
-        step = piece_bytes(file.write_len)
+        step = piece_bytes(write_request_bytes(file))
         pending: deque[Future[int]] = deque()
         try:
             for offset in range(0, len(view), step):

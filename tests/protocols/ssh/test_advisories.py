@@ -71,7 +71,11 @@ def test_cve_2023_46445_extensions_are_not_taken_before_the_keys(node: FakeNode,
     def inject(conn: Any) -> None:
         conn.send_packet(MSG_EXT_INFO, UInt32(1), String("server-sig-algs"), String("ssh-rsa"))
 
-    is_refused(node, "Unexpected ext_info received", sending(MSG_NEWKEYS, inject, strict=strict))
+    is_refused(
+        node,
+        f"Unexpected packet type {MSG_EXT_INFO} received during key exchange",
+        sending(MSG_NEWKEYS, inject, strict=strict),
+    )
 
 
 @pytest.mark.parametrize("strict", [True, False])
@@ -80,7 +84,11 @@ def test_cve_2023_46446_nobody_is_logged_in_before_the_keys(node: FakeNode, stri
         conn._kex_complete = True  # or the client would keep it back
         conn.send_packet(MSG_USERAUTH_REQUEST, *PASSWORD)
 
-    is_refused(node, "Invalid request before key exchange was complete", sending(MSG_NEWKEYS, inject, strict=strict))
+    is_refused(
+        node,
+        f"Unexpected packet type {MSG_USERAUTH_REQUEST} received during key exchange",
+        sending(MSG_NEWKEYS, inject, strict=strict),
+    )
 
 
 def test_cve_2002_20001_no_key_exchange_costs_the_server_much_more_than_the_client(node: FakeNode) -> None:

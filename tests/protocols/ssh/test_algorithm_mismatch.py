@@ -63,3 +63,18 @@ def test_repeated_mismatches_are_logged_once(tmp_path: Path, capfd: pytest.Captu
     (line,) = told()
     assert "127.0.0.1" in line and "JSCH-0.1.54" in line and "host keys ecdsa-sha2-nistp256;" in line
     assert "to allow it, run: raftmft hostkey add ecdsa. " in line
+
+
+@pytest.mark.slow
+def test_a_client_that_accepts_only_a_small_group_is_logged(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def connect() -> None:
+        await node.connect(kex_algs=["diffie-hellman-group-exchange-sha256"])
+
+    with FakeNode(tmp_path) as node:
+        node.ask(node.ssh_settings(algorithms=COMPAT))
+        monkeypatch.setattr(asyncssh.kex_dh, "KEX_DH_GEX_MAX_SIZE", 1024)
+        with pytest.raises(asyncssh.KeyExchangeFailed):
+            asyncio.run(connect())
+        wait_for("the line", lambda: "accepts no Diffie-Hellman group of 2048" in capfd.readouterr().err)

@@ -7,8 +7,9 @@ from typing import Any
 
 import asyncssh
 import pytest
+from asyncssh.misc import MAX_MERGE_LEN
 
-from raftmft.protocols.ssh.channel import BINARY_CHANNEL, PIECE_BYTES, WindowedChannel
+from raftmft.protocols.ssh.channel import BINARY_CHANNEL, WindowedChannel
 from tests.support import tiers
 
 pytestmark = pytest.mark.slow
@@ -98,7 +99,7 @@ def test_buffered_data_never_exceeds_the_window(piece_bytes: int, total_bytes: i
     reader, data = asyncio.run(send(WindowedChannel, piece_bytes, total_bytes))
     assert bytes(reader.taken) == data
     assert reader.most_bytes <= WINDOW
-    assert reader.most_pieces <= 2 * WINDOW // PIECE_BYTES + 1
+    assert reader.most_pieces <= 2 * WINDOW // MAX_MERGE_LEN + 1
 
 
 def test_unpatched_asyncssh_buffers_more_than_the_window() -> None:

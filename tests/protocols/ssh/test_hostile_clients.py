@@ -23,7 +23,6 @@ from asyncssh.packet import Boolean, SSHPacket, String
 from raftmft.files.write.buffers import MAX_LISTINGS
 from raftmft.protocols.ssh.channel import EARLY_BYTES
 from raftmft.protocols.ssh.hardening import (
-    LEAST_PACKET_BYTES,
     MAX_DEFERRED,
     MAX_LOGIN_REQUESTS,
     MAX_UNPARSED_BYTES,
@@ -39,6 +38,7 @@ from tests.support.worker.raw_client import RawSftp, Status, s
 pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
+LEAST_PACKET_BYTES = 1024
 MAX_WAIT_S = 3.0
 """For an answer to another session: milliseconds if all is well, and a busy machine's seconds."""
 MAX_GROWTH_KIB = 64 << 10
@@ -291,10 +291,11 @@ def test_the_worker_survives_a_flood_of_requests_whose_replies_are_never_read(no
 @pytest.mark.timed
 def test_a_client_that_takes_one_byte_a_packet_is_refused(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
-        sftp = await RawSftp.open(node)
         for size in (1, LEAST_PACKET_BYTES - 1):
-            with pytest.raises(asyncssh.ChannelOpenError, match="packet size must be at least"):
-                await channel(sftp.connection, max_pktsize=size)
+            connection = await node.connect()
+            with node.disconnects("Invalid maximum packet size"), pytest.raises(asyncssh.ChannelOpenError):
+                await channel(connection, max_pktsize=size)
+        sftp = await RawSftp.open(node)
         await sftp.put("small", bytes(MIB))
         small = await channel(sftp.connection, max_pktsize=LEAST_PACKET_BYTES)
         assert await small.read_all("small") == bytes(MIB)

@@ -87,6 +87,7 @@ def misreporting(folder: Path, habits: Habits) -> Iterator[DirectoryPartner]:
             server_host_keys=[key],
             authorized_client_keys=str(public),
             gss_host=None,
+            max_startups=None,
             sftp_factory=lambda channel: _Files(channel, directory, habits),
         )
         ports.append(server.get_port())

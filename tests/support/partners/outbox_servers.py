@@ -104,6 +104,7 @@ def sftp_server(outbox: Outbox) -> Iterator[dict[str, str]]:
             server_host_keys=[key],
             server_factory=_Login,
             gss_host=None,
+            max_startups=None,
             config=None,
             sftp_factory=partial(_SftpFiles, outbox),
         )

@@ -24,6 +24,7 @@ def remote(listen: Any, tmp_path: Path) -> Partner:
                 0,
                 server_host_keys=[HOST],
                 gss_host=None,
+                max_startups=None,
                 sftp_factory=lambda channel: Files(channel, remote),
                 authorized_client_keys=asyncssh.import_authorized_keys(USER.export_public_key().decode()),
             )

@@ -88,6 +88,7 @@ def recording_partner(folder: Path) -> Iterator[RecordingPartner]:
             server_factory=Server,
             server_host_keys=[HOST],
             gss_host=None,
+            max_startups=None,
             authorized_client_keys=asyncssh.import_authorized_keys(USER.export_public_key().decode()),
             sftp_factory=lambda channel: _RecordedFiles(channel, partner),
         )

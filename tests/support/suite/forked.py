@@ -30,7 +30,6 @@ import subprocess
 import sys
 import threading
 import traceback
-import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
@@ -244,7 +243,6 @@ def _serve(name: str, results: str = "") -> None:
     from tests.support.suite import slow_results, warm_up
 
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # an inherited pipe would never be closed, and its reader would hang
-    warnings.filterwarnings("ignore", "DSA is deprecated")
     modules = []
     if name in ("commands", "both"):
         modules += [COMMANDS[command][0] for command in COMMANDS.keys() - NOT_SHORT]

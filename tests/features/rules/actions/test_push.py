@@ -396,14 +396,13 @@ async def test_a_server_that_cannot_write_at_an_offset_gets_the_whole_file(
 
 async def test_a_server_that_signs_only_with_sha1_needs_an_option(listen: Any, remote: Partner) -> None:
     key = asyncssh.generate_private_key("ssh-rsa", key_size=1024)
-    [pair] = asyncssh.load_keypairs([key])
-    pair.host_key_algorithms = (b"ssh-rsa",)
     remote.options = {"user": "u", "host_key": key.get_fingerprint(), "key": key.export_private_key().decode()}
     remote.options["server"] = listen(
         lambda _: asyncssh.listen(
             "127.0.0.1",
             0,
-            server_host_keys=[pair],
+            server_host_keys=[key],
+            server_host_key_algs=["ssh-rsa"],
             signature_algs=["ssh-rsa"],
             gss_host=None,
             authorized_client_keys=asyncssh.import_authorized_keys(key.export_public_key().decode()),
