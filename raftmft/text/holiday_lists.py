@@ -25,12 +25,15 @@ _NEXT_COLUMN = r'"? ?[,; ] ?"?'
 _PLACE = "\0"
 """Stands for a day in the outline of a line."""
 _MONTH = r"(?:jan|feb|m[aä]r|apr|ma[iy]|jun|jul|aug|sep|o[ck]t|nov|de[cz])[a-z]*\.?"
+_JOINING_WORD = r"(?:[&+/]|and|und|et|en|e|y|bis\ zum|au|al|tot)"
 _PART_OF_RANGE = re.compile(
     rf"""
     {_PLACE}\ [^{_PLACE}]+\ {_PLACE}                                         # Fri 24.12. - Fri 31.12.
     | {_PLACE}\ \(?{RANGE_WORD}\b | \b{RANGE_WORD}:?\ {_PLACE}               # 24.12. until New Year
     | {_PLACE}\ {DASH}$ | ^ende?(?:\ date)?:?\ {_PLACE}                      # the other end is on another line
     | \b[0-9]{{1,2}}(?:\.|st|nd|rd|th)?(?:\ {_MONTH})?\ ?{DASH}\ {_PLACE}    # 24. - 31.12.
+    | \b[0-9]{{1,2}}\.?(?:\ \w+)?\ {_JOINING_WORD}\ {_PLACE}                 # 25. und 26.12.
+    | {_PLACE}\ {_JOINING_WORD}\ [0-9]{{1,2}}\b                              # 12-25 and 26
     | [0-9][-/.][0-9]{{1,2}}[-/.][0-9]                                       # a further date within a word
     """,
     re.IGNORECASE | re.VERBOSE,

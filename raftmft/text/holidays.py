@@ -22,6 +22,8 @@ MAX_RANGE_DAYS = 366
 DASH = r"(?:[-\u2010-\u2015\u2212]{1,2}>?|\.{2,3}|[~\u2026\u2192\u301c\uff5e])"
 RANGE_WORD = r"(?:to|until|till|through|thru|bis)"
 """Patterns for what people put between the ends of a range."""
+_ISO_SLASH = r"(?<=[0-9]{4}-[0-9]{2}-[0-9]{2})/"
+"""A slash makes an interval in ISO 8601. Between other dates it usually means "and"."""
 _ORDINALS = {"1": "1st", "2": "2nd", "3": "3rd", "4": "4th", "5": "5th", "-1": "last"}
 _LEAP_YEAR = 2000
 _EASTER = re.compile(r"easter(?: ?([+-]) ?([0-9]{1,2}))?")
@@ -50,7 +52,7 @@ def holidays_of(texts: list[str]) -> list[str]:
     return sorted(found)
 
 
-def with_ranges(text: str, between: str = rf" ?(?:{DASH}|{RANGE_WORD}|/) ?") -> str:
+def with_ranges(text: str, between: str = rf" ?(?:{DASH}|{RANGE_WORD}|{_ISO_SLASH}) ?") -> str:
     """Rewrites each range, such as "24.12. - 31.12.", with "..". `between` matches what separates its ends."""
     pattern = rf"(?<![\w./-])({_TYPED})(?:{between})({_TYPED})(?![\w/-]|\.[0-9])"
     return re.sub(pattern, r"\1..\2", " ".join(text.split()), flags=re.IGNORECASE)

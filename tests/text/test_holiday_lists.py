@@ -85,6 +85,32 @@ def test_what_may_be_a_range_is_refused_with_the_spelling_of_one(text: str) -> N
         names_by_day(f"{text}\n2027-05-01")
 
 
+@pytest.mark.parametrize("typed", ["24.12./31.12.", "24.12. / 31.12.", "24.12.2027/31.12.2027", "12-24 / 12-31"])
+def test_a_slash_is_a_range_only_between_iso_dates_because_it_usually_means_and(typed: str) -> None:
+    with pytest.raises(ValueError, match="is not a holiday"):
+        holidays_of([typed])
+    with pytest.raises(ValueError, match=r"^line 1: "):
+        names_by_day(f"{typed} Heiligabend, Silvester")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "25. und 26.12.2027 Weihnachten",
+        "25 & 26/12/2027",
+        "25. / 26.12.2027",
+        "vom 24. bis zum 31.12.2027",
+        "du 24 au 31/12/2027",
+        "dal 24 dicembre al 31/12/2027",
+        "2027-12-25 and 26",
+        "2027-12-24 tot 31",
+    ],
+)
+def test_a_day_that_is_only_a_number_beside_a_date_is_not_dropped(line: str) -> None:
+    with pytest.raises(ValueError, match=r"^line 1: .* single days on separate lines"):
+        names_by_day(line)
+
+
 @pytest.mark.parametrize(
     "text, days",
     [
@@ -94,6 +120,8 @@ def test_what_may_be_a_range_is_refused_with_the_spelling_of_one(text: str) -> N
         ("Holidays 2027\n2027-12-24 - Christmas Eve", ["2027-12-24"]),
         ("26.12.2027 - 2. Weihnachtstag", ["2027-12-26"]),
         ("2027-07-14 - 14 juillet", ["2027-07-14"]),
+        ("1. Mai 01.05.2027\n2. Weihnachtstag;26.12.2027\n3,2027-12-31", ["2027-05-01", "2027-12-26", "2027-12-31"]),
+        ("1. Weihnachtstag Sa 25.12.2027\n3,New Year,Fri,2027-01-01", ["2027-01-01", "2027-12-25"]),
         ("Back to school - 2027-09-01", ["2027-09-01"]),
         ("Good Friday: easter - 2\nEaster Monday, easter + 1", ["easter+1", "easter-2"]),
     ],
