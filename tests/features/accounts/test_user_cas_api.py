@@ -16,6 +16,7 @@ KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
 
 async def test_keys_are_given_limits_and_shown_with_them(tmp_path: Path) -> None:
     world = World(tmp_path)
+    world.rise()
     client = Client(UsersApi(world.state, world).operations())  # type: ignore[arg-type]
     await client.do("POST", "/api/v1/users", {"name": "ann"})
     keys = "/api/v1/users/ann/keys"
@@ -46,6 +47,7 @@ async def test_keys_are_given_limits_and_shown_with_them(tmp_path: Path) -> None
 
 async def test_authorities_are_added_listed_revoked_and_removed(tmp_path: Path) -> None:
     world = World(tmp_path)
+    world.rise()
     client = Client(UserCasApi(world.state, world).operations())  # type: ignore[arg-type]
     cas = "/api/v1/user-cas"
     fingerprint = (await client.do("POST", cas, {"name": "staff", "key": KEY}))["fingerprint"]

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftmft.core import commands as c
+from raftmft.core.levels import CURRENT
 from raftmft.core.manifest import Manifest
 from raftmft.files.board import BoardReader
 from raftmft.node.runtime.state import ReplicatedState
@@ -30,7 +31,7 @@ def put(name: bytes, file: int = 0) -> c.PutFile:
 
 @pytest.fixture
 def state() -> ReplicatedState:
-    return ReplicatedState(Mock())
+    return ReplicatedState(Mock(settings=Mock(level=CURRENT.newest)))
 
 
 @pytest.fixture
