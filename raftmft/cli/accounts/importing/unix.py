@@ -8,7 +8,7 @@ import stat
 from pathlib import Path
 
 from raftmft.cli.accounts.importing.sshd_config import SshdConfig
-from raftmft.cli.common.inputs import read_text
+from raftmft.cli.common.inputs import read_bytes, read_text
 from raftmft.core.protocols import SFTP
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import (
@@ -24,6 +24,7 @@ from raftmft.features.accounts.importing.passwd import FORMS, lines_of
 from raftmft.immutable import immutable
 from raftmft.node.config.common.spelling import new_name
 from raftmft.text.display import clipped, counted
+from raftmft.text.encodings import text_of_bytes
 
 FIRST_UID = 1000
 SYSTEM_IDS = range(60_578, 65_536)
@@ -198,7 +199,14 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
         account.remark(f"{path} is left out: it is not a regular file")
         account.unread.add("keys")
         return
-    for where, line in lines_of(str(path), read_text(str(path))):
+    data = read_bytes(str(path))
+    try:
+        text = text_of_bytes(data)
+    except ValueError as error:
+        account.remark(f"{path} is left out: {error}")
+        account.unread.add("keys")
+        return
+    for where, line in lines_of(str(path), text):
         account.take_key(line.replace("\u00a0", " "), where)
 
 

@@ -96,6 +96,15 @@ def test_neither_a_link_out_of_the_copy_nor_a_pipe_is_read(tmp_path: Path) -> No
     assert not found.users["acme"].keys and "links outside" in said(found) and "not a regular file" in said(found)
 
 
+@pytest.mark.parametrize("appended", [f"{OTHER_KEY}\r\n".encode("utf-16-le"), b"\x30\x82\0\xff"], ids=["utf-16", "der"])
+def test_zero_bytes_in_a_users_key_file_do_not_stop_the_import(tmp_path: Path, appended: bytes) -> None:
+    passwd = server(tmp_path)
+    (tmp_path / KEYS).write_bytes(f"{KEY}\n".encode() + appended)
+    found = found_in(passwd)
+    assert "keys" in found.users["acme"].unread
+    assert "authorized_keys is left out: line 2 has zero bytes" in said(found)
+
+
 def test_options_say_where_the_other_files_are(tmp_path: Path) -> None:
     write(tmp_path / "r/keys/acme-501", KEY)
     tree = Tree(
