@@ -14,22 +14,10 @@ export function base64Of(bytes) {
   return btoa(parts.join(""));
 }
 
-/** Without a byte order mark, UTF-16 is recognized by its zero bytes. */
-function encodingOf(bytes) {
-  const begins = (...mark) => mark.every((byte, at) => bytes[at] === byte);
-  const zeros = (first) => bytes.subarray(0, 4096).filter((byte, at) => at % 2 === first && !byte).length;
-  const many = Math.min(bytes.length, 4096) / 4;
-  if (begins(0xff, 0xfe, 0, 0)) return "utf-32le";
-  if (begins(0, 0, 0xfe, 0xff)) return "utf-32be";
-  if (begins(0xff, 0xfe) || zeros(1) > many) return "utf-16le";
-  return begins(0xfe, 0xff) || zeros(0) > many ? "utf-16be" : "utf-8";
-}
-
-function decode(bytes, encoding) {
-  if (!encoding.startsWith("utf-32")) return new TextDecoder(encoding, { fatal: true }).decode(bytes);
-  const view = new DataView(bytes.buffer);
-  return Array.from({ length: bytes.length / 4 - 1 },
-    (_, at) => String.fromCodePoint(view.getUint32(4 * at + 4, encoding === "utf-32le"))).join("");
+/** The encoding that the byte order mark names. TextDecoder does not choose by the mark itself. */
+function encodingOf([first, second]) {
+  if (first === 0xff && second === 0xfe) return "utf-16le";
+  return first === 0xfe && second === 0xff ? "utf-16be" : "utf-8";
 }
 
 /** Decodes a file as editors and Windows tools save it. A binary (DER) certificate is converted to PEM. */
@@ -39,9 +27,9 @@ export function textOf(bytes) {
   }
   let text;
   try {
-    text = decode(bytes, encodingOf(bytes));
+    text = new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes);
   } catch {
-    text = decode(bytes, "windows-1252");
+    text = new TextDecoder("windows-1252").decode(bytes);
   }
   if (text.includes("\0")) throw new Error(T.forms.notText);
   return text.replace(/\r\n?/g, "\n");

@@ -16,7 +16,7 @@ export const FORMS = {
     pasteOrChoose: "Paste the text, or choose a file", chooseFile: "Choose file",
     chooseFileFor: (label) => `Choose file: ${label}`,
     loaded: (names) => `Loaded ${listed(names)}.`,
-    notText: "This is not a text file. Choose another file.",
+    notText: "This is not a text file. Choose another file, or save this one as UTF-8.",
     tooLarge: (name, most) => `${name} is larger than ${most}. Choose another file.`,
     addMapping: "Add mapping", addSetting: "Add setting", setting: "Setting", ldapGroup: "LDAP group (DN)",
     claimValue: "Value of the claim",
