@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TypeVar
 
-from raftmft.core.levels import BASELINE, LEVEL, RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import BASELINE, LEVEL, RELEASE_0_4
 from raftmft.core.members.commands import Bootstrap
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -114,11 +114,6 @@ class ClusterSettings:
         From level 13 it is the entry's timestamp, because the state's time stands still after a clock was ahead.
         """
         return self._state.stamp_ms if self.level >= RELEASE_0_4 else self._state.now_ms
-
-    @property
-    def detects_forks(self) -> bool:
-        """Whether members notice that their histories have forked (members/timeline.py)."""
-        return self.level >= RELEASE_0_5
 
     def raise_level(self, level: int) -> None:
         """Stores a new feature level."""

@@ -53,14 +53,11 @@ class Incident:
 
 @contextmanager
 def restarting_if_diverged(node: Components) -> Iterator[None]:
-    """Records the incident if the running node raises Diverged, and requests a restart unless it was stopping.
-
-    While a fork can go undetected, the member that differs may be the only one with the newer files, so it only stops.
-    """
+    """Records the incident if the running node raises Diverged, and requests a restart unless it was stopping."""
     try:
         yield
     except* Diverged as group:
-        if not node.settings.heal or not node.state.machine.settings.detects_forks:
+        if not node.settings.heal:
             raise
         error = first_exception(group)
         assert isinstance(error, Diverged)

@@ -87,9 +87,8 @@ def test_a_damaged_record_is_reported(data_dir, caplog):
     assert "is damaged" in caplog.text
 
 
-def test_the_state_is_kept_while_a_fork_could_go_undetected(data_dir):
-    state = SimpleNamespace(machine=SimpleNamespace(settings=SimpleNamespace(detects_forks=False)))
-    node = SimpleNamespace(settings=SimpleNamespace(heal=True), state=state, data_dir=data_dir)
+def test_the_state_is_kept_if_healing_is_off(data_dir):
+    node = SimpleNamespace(settings=SimpleNamespace(heal=False), data_dir=data_dir)
     with pytest.RaisesGroup(Diverged), restarting_if_diverged(node):
         raise Diverged("the rows differ")
     refuse_diverged_state(data_dir)
