@@ -1,7 +1,7 @@
 """Fetches the chunks that this member does not own from the workers of their owners (serving.py), into memory.
 
 This is only the fast path. Whatever it cannot get, the node fetches (cluster/fetcher.py), which also knows stand-ins,
-older versions, the Raft log and backups, and which decides that a chunk is unavailable.
+the Raft log and backups, and which decides that a chunk is unavailable.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ _SPEC_FIELDS = ("id", "name", "host", "peer_port", "gossip_port", "sftp_port", "
 
 
 class Admitting:
-    """Handles requests to join, to rejoin, and to renew an expired certificate.
+    """Handles requests to join and to rejoin.
 
     `cluster_key` returns the key that currently seals the replicated secrets. `is_dead` returns whether this node
     considers a member dead.
