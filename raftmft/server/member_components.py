@@ -186,7 +186,9 @@ class MemberComponents:
         self._identity = hello.LocalIdentity.load(
             self.me, self.seed.cluster_id, self.data_dir.certificates, self.roster.endorsed
         )
-        self.level_gate = LevelGate(self._identity, self.state, self.roster, lambda: self.links.connected())
+        self.level_gate = LevelGate(
+            self._identity, self.state, self.roster, lambda: self.links.connected(), self.driver.voters
+        )
         self._identity.check_release = self.level_gate.check_release
         self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
         self.gossip = Gossip(

@@ -33,12 +33,18 @@ class LevelGate:
     """`opened` is set once the state has the previous release's level. The level never falls, so it stays set."""
 
     def __init__(
-        self, me: LocalIdentity, state: ReplicatedState, roster: Roster, linked: Callable[[], frozenset[str]]
+        self,
+        me: LocalIdentity,
+        state: ReplicatedState,
+        roster: Roster,
+        linked: Callable[[], frozenset[str]],
+        voters: Callable[[], tuple[str, ...]],
     ) -> None:
         self._me = me
         self._machine = state.machine
         self._roster = roster
         self._linked = linked
+        self._voters = voters
         self._refused: set[str] = set()
         self.opened = trio.Event()
         self._check_level()
@@ -59,7 +65,7 @@ class LevelGate:
 
     def awaited(self) -> list[str]:
         """Returns the names of the members that hold the level back. A linked one is about to report its level."""
-        present = self._linked() | {self._me.member}
+        present = self._present()
         rows = self._machine.members.list()
         return sorted(row.name for row in rows if row.supports < PREVIOUS_RELEASE and row.id not in present)
 
@@ -73,10 +79,15 @@ class LevelGate:
             return _too_old(refused)
         if not (names := self.awaited()):
             return STARTING
+        voters = self._voters()
+        if len(self._present().intersection(voters)) > len(voters) // 2:
+            if_lost = f"remove one that will not return (raftmft member remove {names[0]})"
+        else:  # a removal needs a quorum
+            if_lost = "use raftmft recover if a majority will never return (docs/recovery/recover-cluster.md)"
         return (
             f"the cluster is at feature level {self._machine.settings.level}, and serves no clients until every member "
             f"has started with {PREVIOUS_VERSION} or later. Waiting for {', '.join(names)}: upgrade and start each, or "
-            f"remove one that will not return (raftmft member remove {names[0]})"
+            f"{if_lost}"
         )
 
     async def check_release(self, member: str) -> None:
@@ -98,6 +109,9 @@ class LevelGate:
         """Returns those of the roster, without the refused members."""
         addresses = self._roster.gossip_addresses()
         return {member: address for member, address in addresses.items() if member not in self._refused}
+
+    def _present(self) -> frozenset[str]:
+        return self._linked() | {self._me.member}
 
     def _check_level(self, *_: object) -> None:
         if self._machine.settings.level >= PREVIOUS_RELEASE:

@@ -56,3 +56,13 @@ def test_they_serve_all_acknowledged_files_once_it_is_removed(frozen_cluster, ho
         assert hosts.json(member, "status")["feature_level"] == CURRENT.newest
         assert frozen_cluster.acknowledged_files(member) == CONTENTS["files"]
         assert "Traceback" not in member.log.read_text()
+
+
+def test_a_minority_is_not_advised_to_remove_members_which_needs_a_quorum(frozen_cluster, hosts):
+    member = frozen_cluster.members[1]
+    hosts.start(member)
+    wait_for("the admin socket", lambda: run(hosts, member, "status").returncode == 4)
+
+    advice = refused(run(hosts, member, "status", "--wait", "ready", "--timeout", "0"))
+    assert "member remove" not in advice
+    assert "raftmft recover" in advice

@@ -27,7 +27,7 @@ WAYS_FORWARD = "found on n2. Either upgrade every host to 0.6.0 first.* or stop 
 
 def gate_of(state, me, addresses=dict, linked=()):
     roster = SimpleNamespace(rows=state.machine.members.list, peer_addresses=addresses, gossip_addresses=addresses)
-    return LevelGate(me, state, roster, lambda: frozenset(linked))
+    return LevelGate(me, state, roster, lambda: frozenset(linked), lambda: tuple(member.id for member in MEMBERS))
 
 
 @pytest.fixture
@@ -43,13 +43,14 @@ def apply(state, command):
 async def test_a_request_fails_with_the_names_of_the_members_that_hold_the_level_back(state, autojump_clock):
     gate = gate_of(state, SimpleNamespace(member="id-n1"))
     apply(state, c.MemberBoot("id-n2", b"nonce", "0.5.0", PREVIOUS_RELEASE - 1))
-    with pytest.raises(NotApplied, match="feature level 1, .* Waiting for n2, n3: .*raftmft member remove n2"):
+    with pytest.raises(NotApplied, match="feature level 1, .* Waiting for n2, n3: .*raftmft recover"):
         await gate.require()
 
 
 def test_a_member_that_is_linked_or_has_reported_the_level_is_not_awaited(state):
     gate = gate_of(state, SimpleNamespace(member="id-n1"), linked=["id-n2"])
     assert gate.awaited() == ["n3"]
+    assert "raftmft member remove n3" in gate.reason()
     apply(state, c.MemberBoot("id-n3", b"nonce", "0.6.0", PREVIOUS_RELEASE))
     assert gate.awaited() == []
 
