@@ -18,6 +18,7 @@ from urllib.parse import SplitResult, urlencode, urlsplit
 import click
 from click.core import ParameterSource
 
+from raftmft import __version__
 from raftmft.cli.common.inputs import read_text
 from raftmft.cli.common.option_groups import GroupedCommand
 from raftmft.cli.common.output import output_option
@@ -251,6 +252,15 @@ def _error(status: int, data: bytes) -> RaftmftError:
     return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
 
 
+def _require_same_version(client: Client) -> None:
+    version = client.get("/api/v1/version")["version"]
+    if version != __version__:
+        raise RaftmftError(
+            f"the node at {client.where} runs raftmft {version}, whose answer {__version__} cannot read; use the "
+            f"command of {version}, and check whether a change was applied before you try again"
+        )
+
+
 class NodeCommand(GroupedCommand):
     """A command that calls a node. It has -o and the node's options, and its function gets `client` and `output`."""
 
@@ -291,7 +301,12 @@ class NodeCommand(GroupedCommand):
     def invoke(self, ctx: click.Context) -> Any:
         """Runs the command's function."""
         ctx.invoke(self.prepare, ctx)  # through the context, so that a usage error names this command
-        return super().invoke(ctx)
+        try:
+            return super().invoke(ctx)
+        except KeyError:  # the answers of another version may lack a field
+            if (client := ctx.params.get("client")) is not None:
+                _require_same_version(client)
+            raise
 
     def prepare(self, ctx: click.Context) -> None:
         """Replaces the values of this class's options in `ctx.params` by the arguments of the function."""
