@@ -75,14 +75,15 @@ class LevelGate:
 
     def reason(self) -> str:
         """Returns one line that says what this node waits for, and what to do about it."""
+        voters = self._voters()
+        can_remove = len(self._present().intersection(voters)) > len(voters) // 2
         if refused := self.refused():
-            return _too_old(refused)
+            return f"{_too_old(refused)}, and {_removal(refused[0])}" if can_remove else _too_old(refused)
         if not (names := self.awaited()):
             return STARTING
-        voters = self._voters()
-        if len(self._present().intersection(voters)) > len(voters) // 2:
-            if_lost = f"remove one that will not return (raftmft member remove {names[0]})"
-        else:  # a removal needs a quorum
+        if can_remove:
+            if_lost = _removal(names[0])
+        else:
             if_lost = "use raftmft recover if a majority will never return (docs/recovery/recover-cluster.md)"
         return (
             f"the cluster is at feature level {self._machine.settings.level}, and serves no clients until every member "
@@ -116,6 +117,10 @@ class LevelGate:
     def _check_level(self, *_: object) -> None:
         if self._machine.settings.level >= PREVIOUS_RELEASE:
             self.opened.set()
+
+
+def _removal(name: str) -> str:
+    return f"remove one that will not return (raftmft member remove {name})"
 
 
 def _too_old(names: list[str]) -> str:

@@ -80,11 +80,14 @@ async def test_a_release_that_does_not_answer_an_inquiry_is_refused_when_it_is_d
         old = cluster.nodes["id-n2"]
         me, fingerprint = make_self(tmp_path / "n1", "id-n1", cluster.authority)
         cluster.directory[fingerprint] = "id-n1"
-        gate = gate_of(state, me, lambda: {"id-n2": old.address})
+        linked = []
+        gate = gate_of(state, me, lambda: {"id-n2": old.address}, linked)
         me.check_release = gate.check_release
         with pytest.raises(PeerRefused, match=WAYS_FORWARD) as refusal:
             await hello.dial(me, "id-n2", old.address, peer.BULK, lambda: cluster.directory)
         assert gate.reason() == str(refusal.value)
+        linked.append("id-n3")
+        assert "raftmft member remove n2" in gate.reason(), "the refused host may be lost during the upgrade"
         assert gate.gossip_addresses() == {}, "otherwise, its status would count on this member"
 
         old.me.intercept = lambda _, asked: asked.recovery and peer.Welcome(1, "id-n2", recovery=peer.RecoveryNote())
