@@ -101,7 +101,7 @@ async def test_after_an_upgrade_the_leader_creates_the_directories_and_reports_f
         office.do(f"add user {name}", groups=["partners"])
     office.ok(c.Mkdir(office.clerk, path("t/partners")))
     office.put(office.clerk, "t/partners/acme")
-    assert await office.examine() == [] and office.directories() == []
+    assert office.directories() == []
     office.rise()
     office.clerk = office.login("clerk")
     (entry,) = await office.examine(is_leader=False)

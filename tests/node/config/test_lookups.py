@@ -24,6 +24,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.pulls import scheduler
 from raftmft.node.api import checks
 from raftmft.node.runtime.timetable import Timetable
+from tests.support.core.tenant_world import change
 from tests.support.node import many_partners
 from tests.support.node.api_world import MEMBERS, NOW_MS
 from tests.support.node.document_world import Cluster
@@ -252,7 +253,7 @@ async def test_many_items_are_checked_in_the_background(site, monkeypatch, nurse
     await trio.sleep(60)
     assert not attention_of(features, NOW_MS) and list(jobs.results()) == PARTNERS
     site.ok(expectation(site, "e", user=B))
-    site.ok(c.UserRemove(B))
+    site.ok(change(f"remove user {B}"))
     assert not unchecked()
     with monkeypatch.context() as later:
         later.setattr(checks.time, "monotonic", lambda now=checks.time.monotonic(): now + checks.OVERDUE_AFTER_S)

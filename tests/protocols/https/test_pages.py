@@ -64,7 +64,7 @@ def test_static_files_are_revalidated_and_nothing_else_is_served():
         script = get("/static/bundle.js")
         assert script.headers["content-type"].startswith("text/javascript") and script.body
         assert get("/static/bundle.js", if_none_match=f'"x", W/{script.headers["etag"]}').status == 304
-        assert get("/static/api.js", if_none_match=script.headers["etag"]).status == 200
+        assert get("/static/shared/icon.svg", if_none_match=script.headers["etag"]).status == 200
         for path in (
             "",
             "/",

@@ -15,10 +15,12 @@ from raftmft.files.write.buffers import Budget
 from raftmft.files.write.checkpoint import CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.files.write.upload import Upload
+from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.segments import Location, SegmentReader, SegmentWriter
 from raftmft.wire.worker.message import Notification
 from raftmft.wire.worker.uploads import Base, Begun
+from tests.support.worker import manifests
 
 
 class Account:
@@ -85,7 +87,8 @@ class Account:
             return self.elsewhere[message.id]
         elif op in ("fs.publish", "fs.checkpoint"):
             manifest = message.content
-            assert manifest.problem() is None, manifest.problem()
+            problem = manifest.problem() if op == "fs.publish" else manifest.checkpoint_problem()
+            assert problem is None, problem
             ids = set(self.all_ids(manifest))
             with self.lock:
                 assert ids <= self.durable, f"{op} before the chunks are durable"
@@ -97,11 +100,7 @@ class Account:
         pass
 
     def all_ids(self, manifest: Manifest) -> list[bytes]:
-        return manifest.index_ids() + self.data_ids(manifest)
-
-    def data_ids(self, manifest: Manifest) -> list[bytes]:
-        joined = b"".join(self.read(i) for i in manifest.index_ids())
-        return [joined[i : i + 32] for i in range(0, len(joined), 32)] + manifest.data_ids()
+        return manifest.index_ids() + manifests.data_ids(manifest, self.read)
 
     def read(self, chunk_id: bytes) -> bytes:
         if chunk_id in self.elsewhere:
@@ -112,7 +111,7 @@ class Account:
         return data
 
     def content(self, manifest: Manifest) -> bytes:
-        return b"".join(self.read(i) for i in self.data_ids(manifest))
+        return manifests.content_of(manifest, self.read, ContentKeys())
 
 
 def make(account: Account, folder: Path, broken: list[str], *, window: int = 4) -> Upload:

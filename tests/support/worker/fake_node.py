@@ -25,7 +25,7 @@ from typing import Any, TypeVar
 import asyncssh
 
 from raftmft.core.command import Attrs
-from raftmft.core.manifest import CHUNK_SIZE, EMPTY, Manifest
+from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
@@ -41,6 +41,7 @@ from raftmft.wire.worker.names import PARTIAL, Caveat, Entry, Found, Page, Row, 
 from raftmft.wire.worker.reads import Opened
 from raftmft.wire.worker.uploads import Base, Begun, Published, ReleaseUpload, RevokeUpload
 from tests.support.suite import forked
+from tests.support.worker import manifests
 
 T = TypeVar("T")
 CONTENT_KEYS = [b"k" * 32]
@@ -258,20 +259,11 @@ class FakeNode:
 
     def bytes_of(self, manifest: Manifest) -> bytes:
         """A manifest's bytes."""
-        assert manifest.problem() is None, manifest.problem()
-        reader = SegmentReader(self.store)
-        joined = b"".join(reader.read(self.places[i], i) for i in manifest.index_ids())
-        ids = [joined[i : i + 32] for i in range(0, len(joined), 32)] + manifest.data_ids()
         keys = ContentKeys()
         keys.go_by(CONTENT_KEYS, encrypts=True)
-        data = b"".join(
-            keys.decrypt(
-                reader.read(self.places[chunk_id], chunk_id), min(CHUNK_SIZE, manifest.size - number * CHUNK_SIZE)
-            )
-            for number, chunk_id in enumerate(ids)
-        )
+        reader = SegmentReader(self.store)
+        data = manifests.content_of(manifest, lambda chunk_id: reader.read(self.places[chunk_id], chunk_id), keys)
         reader.close()
-        assert len(data) == manifest.size
         return data
 
     def has(self, path: str, user: str = "anna") -> bool:
@@ -639,7 +631,7 @@ class FakeNode:
         return self.uploads[upload]
 
     def _fs_checkpoint(self, session: int, upload: int, path: Key, content: Manifest) -> Any:
-        assert content.problem() is None, content.problem()
+        assert content.checkpoint_problem() is None, content.checkpoint_problem()
         about = self._upload(upload)
         if about["file"] is None:
             self.partials[about["user"], about["key"]] = content
