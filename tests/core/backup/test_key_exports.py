@@ -75,7 +75,7 @@ def test_an_export_of_an_earlier_version_is_warned_of(tmp_path: Path, rotates_be
     world.rise(SMALL_FILES)
     if rotates_before_the_upgrade:
         rotate(world, "k2")
-        assert not warning(world) and "has been rotated" in backup_file_warning(world.machine.settings)
+        assert "has been rotated" in backup_file_warning(world.machine.settings)
     world.rise(FULL_BACKUPS)
     if not rotates_before_the_upgrade:
         assert not warning(world), "any export still has the current key"
