@@ -12,23 +12,18 @@ permissions:
 
 jobs:
   quick:
-    name: Demo and quick tier, Python ${{ matrix.python }}
+    name: Demo and quick tier
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]
     env:
       RAFTMFT_CI: "1"
-      RAFTMFT_PYTHON: python${{ matrix.python }}  # the scripts would otherwise prefer the system's Python
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: .ci/unchanged ./scripts/demo
       - run: .ci/unchanged ./scripts/test
 
@@ -36,14 +31,12 @@ jobs:
     name: Style, types and manual
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    env:
-      RAFTMFT_PYTHON: python3.11
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: ./scripts/check
       - run: ./scripts/docs build

@@ -21,7 +21,6 @@ import ssl
 NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 """The reasons of an SSLError if the server answers a handshake in another protocol."""
 _IGNORE_EOF = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)  # OpenSSL 3 and later
-_LEGACY_SERVER_CONNECT = getattr(ssl, "OP_LEGACY_SERVER_CONNECT", 0x4)  # named since Python 3.12
 _LEGACY_CIPHERS = (
     "ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM:ECDHE+AES:DHE+AES:AESGCM:AES:HIGH:3DES:!aNULL:!eNULL:!PSK:!SRP:@SECLEVEL=0"
 )
@@ -89,7 +88,7 @@ def allow_legacy(context: ssl.SSLContext) -> None:
     certificates. Current versions and ciphers are still preferred. SSL 3, RC4 and anonymous ciphers remain refused.
     """
     context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
-    context.options |= ssl.OP_NO_SSLv3 | _LEGACY_SERVER_CONNECT
+    context.options |= ssl.OP_NO_SSLv3 | ssl.OP_LEGACY_SERVER_CONNECT
     context.set_ciphers(_LEGACY_CIPHERS)
 
 

@@ -7,9 +7,6 @@ in the node's index. It may be outdated, which the reader notices when it verifi
 
     names     MAX_NAMES x 96 B: a segment name, padded with zeros, at the position given by the name's CRC
     buckets   BUCKETS x 8 entries: 6 B of the id | u32 offset | u32 length | u16 position of the name | u32 CRC
-
-A bucket is copied before it is searched, because `mmap.find` in early releases of Python 3.11 reads one byte beyond the
-range, which crashes the process at the end of the mapping.
 """
 
 from __future__ import annotations

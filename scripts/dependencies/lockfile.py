@@ -17,6 +17,7 @@ from pathlib import Path
 
 CHECKOUT = Path(__file__).parents[2]
 LOCK = CHECKOUT / "requirements.lock"
+PYTHON_VERSION = (CHECKOUT / ".python-version").read_text().strip()
 _ENTRY = re.compile(
     r"^(?P<text>(?P<name>[\w.-]+)==(?P<version>\S+)(?:.*\\\n)*.*)(?:\n +# groups: (?P<groups>.*))?", re.MULTILINE
 )

@@ -75,7 +75,6 @@ def _options(command: click.Command) -> dict[str, click.Option]:
 
 def _section(path: str, command: click.Command, rank: str) -> Iterator[str]:
     yield f"{rank} {path}"
-    # Python 3.13 and later dedent docstrings when they compile them. cleandoc gives the same result on all versions.
     yield from (paragraph(inline(text)) for text in inspect.cleandoc(command.help or "").split("\n\n"))
     if isinstance(command, click.Group):
         for name in command.list_commands(click.Context(command)):

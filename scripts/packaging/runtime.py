@@ -44,6 +44,7 @@ UNUSED_MODULES = (
     "_tkinter*",
     "_curses*",
     "readline*",
+    "_zstd*",
 )
 SYSTEM_ZONES = "/usr/share/zoneinfo:/usr/lib/zoneinfo:/usr/share/lib/zoneinfo:/etc/zoneinfo"
 _WHEEL_POLICY = f"""\

@@ -24,7 +24,7 @@ def locked_versions(groups, **environment):
     }
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
+@pytest.mark.parametrize("python", ["3.14", "3.15"])
 def test_the_lock_file_satisfies_every_declared_range(python):
     for group, lines in lockfile.declared_groups().items():
         locked = locked_versions({group}, python_version=python, python_full_version=f"{python}.0")

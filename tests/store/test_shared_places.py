@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -59,21 +57,3 @@ def test_a_half_written_entry_counts_as_missing(fd: int) -> None:
         assert places.get(ID) is None
         os.pwrite(fd, whole[at : at + 1], at)
     assert places.get(ID) == PLACE
-
-
-def test_a_search_in_the_last_bucket_stays_inside_the_mapping(tmp_path: Path) -> None:
-    """`mmap.find` of early Python 3.11 releases reads one byte too many. Here, the next page is inaccessible."""
-    code = f"""
-import mmap, os
-from raftmft.store import shared_places
-fd = os.open({str(tmp_path / "places")!r}, os.O_RDWR | os.O_CREAT)
-os.ftruncate(fd, shared_places.SIZE_BYTES)
-kept = []
-for _ in range(4):  # the kernel places each mapping directly below the previous one
-    kept += [mmap.mmap(-1, shared_places.SIZE_BYTES, prot=0), places := shared_places.SharedPlaces(fd)]
-    for last in range(256):
-        chunk_id = b"\\xff\\xff" + bytes([last]) * 30
-        places.get(chunk_id), places.discard(chunk_id), places.put(chunk_id, "w-000001.seg", 80, 10)
-        assert last == 0 or places.get(chunk_id) == ("w-000001.seg", 80, 10)
-"""
-    subprocess.run([sys.executable, "-c", code], check=True)

@@ -1,8 +1,7 @@
 """Counts the function calls of a Python process that has this directory on its PYTHONPATH.
 
 The process announces itself with the file PID.ready in the directory $BENCH_CALLS_DIR. On each SIGUSR2, it writes its
-counts so far to PID.json. The main thread is profiled from the first signal on, so it runs at full speed until then.
-Python 3.11 cannot attach a profiler to a running thread, so the other threads are profiled from their start.
+counts so far to PID.json. All threads are profiled from the first signal on, so they run at full speed until then.
 
 This file imports nothing from the checkout, because it is also loaded into released versions.
 """
@@ -13,26 +12,17 @@ import cProfile
 import json
 import os
 import signal
-import sys
-import threading
 from collections import Counter
 from pathlib import Path
 
-_main = cProfile.Profile(subcalls=False)
-_profiles = [_main]
-
-
-def _profile_this_thread(*_: object) -> None:
-    profile = cProfile.Profile(subcalls=False)
-    _profiles.append(profile)
-    profile.enable()
+_profile = cProfile.Profile(subcalls=False)
 
 
 def _report(*_: object) -> None:
-    _main.disable()
+    _profile.disable()
     python = Counter[str]()
     c = Counter[str]()
-    for entry in (entry for profile in list(_profiles) for entry in profile.getstats()):
+    for entry in _profile.getstats():
         if isinstance(entry.code, str):
             c[entry.code] += entry.callcount
         elif entry.code.co_filename != __file__:
@@ -40,11 +30,9 @@ def _report(*_: object) -> None:
     partial = Path(os.environ["BENCH_CALLS_DIR"], f"{os.getpid()}.partial")
     partial.write_text(json.dumps({"python": python, "c": c}))
     partial.rename(partial.with_suffix(".json"))
-    _main.enable()
+    _profile.enable()
 
 
 if "BENCH_CALLS_DIR" in os.environ:
     signal.signal(signal.SIGUSR2, _report)
-    if sys.version_info < (3, 12):  # later versions apply one profiler to all threads
-        threading.setprofile(_profile_this_thread)
     Path(os.environ["BENCH_CALLS_DIR"], f"{os.getpid()}.ready").touch()

@@ -51,7 +51,7 @@ def request(group: str, resource: str, patch: Document | None = None) -> Documen
 
 
 def tls_context() -> ssl.SSLContext:
-    """Unlike the default context of Python 3.13, this one accepts the CA certificates of older clusters."""
+    """Unlike Python's default context, this one accepts the CA certificates of older clusters."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(ACCOUNT / "ca.crt")
     return context
