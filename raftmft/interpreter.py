@@ -24,7 +24,7 @@ def build_name() -> str | None:
     try:
         with open(os.path.join(sys.prefix, "BUILD"), encoding="ascii") as file:
             return file.read().strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

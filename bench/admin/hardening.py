@@ -118,7 +118,7 @@ async def tries(server: Server) -> list[Row]:
 
     try:
         await server.connect(client_keys=None, client_factory=make, preferred_auth="password")
-    except (asyncssh.Error, OSError):
+    except asyncssh.Error, OSError:
         pass
     return [("wrong passwords on a connection", str(len(made[0].took) + 1))]
 
@@ -140,7 +140,7 @@ async def siege(server: Server) -> list[Row]:
         try:
             (await asyncio.wait_for(server.connect(), 10)).close()
             took.append(time.monotonic() - begun)
-        except (asyncssh.Error, OSError, TimeoutError):
+        except asyncssh.Error, OSError, TimeoutError:
             pass
     for connection in held:
         connection.close()

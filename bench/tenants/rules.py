@@ -77,7 +77,7 @@ class Run:
                             await file.close()
                             if not connection.is_closed():  # otherwise asyncssh has not sent CLOSE
                                 self.closed[name] = sent
-                except (OSError, asyncssh.Error):
+                except OSError, asyncssh.Error:
                     await asyncio.sleep(0.2)
 
         end = len(self.closed) + count

@@ -82,7 +82,7 @@ def load_certificate(der: bytes) -> X509Certificate:
             end,
             tuple(one for field in rest if field[0] == _EXTENSIONS for one in ber.split(ber.content(field))),
         )
-    except (As2Error, LookupError, ValueError):
+    except As2Error, LookupError, ValueError:
         raise ValueError("a certificate is damaged; ask for the file again") from None
 
 

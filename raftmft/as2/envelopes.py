@@ -220,7 +220,7 @@ class Decryptor(ber.Decoder):
             else:
                 unpadder = PKCS7(cipher.block_bytes * 8).unpadder()
                 plaintext = unpadder.update(context.update(last) + context.finalize()) + unpadder.finalize()
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise self.key_error or Malformed("wrong authentication tag" if cipher.gcm else "wrong padding") from None
         if self.key_error:
             raise self.key_error

@@ -125,7 +125,7 @@ class SignerInfo:
                 key.verify(self.value, digest_value, ec.ECDSA(prehashed))
             else:
                 raise _unauthentic("uses an unsupported kind of key: ask the partner for an RSA certificate")
-        except (InvalidSignature, UnsupportedAlgorithm, ValueError):
+        except InvalidSignature, UnsupportedAlgorithm, ValueError:
             return False
         return True
 

@@ -37,7 +37,7 @@ def _decoded(data: bytes, name: str | None) -> Iterator[Any]:
     definition = next((getattr(module, name)() for module in modules if name and hasattr(module, name)), None)
     try:
         yield decode(data, asn1Spec=definition)[0]
-    except (PyAsn1Error, AttributeError, LookupError, OverflowError, TypeError, ValueError):
+    except PyAsn1Error, AttributeError, LookupError, OverflowError, TypeError, ValueError:
         # pyasn1 raises built-in exceptions for some invalid input, and its messages quote the input.
         raise Malformed(f"invalid {name or 'parameters'}") from None
 

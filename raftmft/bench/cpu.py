@@ -18,7 +18,7 @@ def cpu_s(pids: Iterable[int]) -> float:
         try:
             fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
             todo += [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         total += sum(int(fields[number]) for number in (11, 12, 13, 14))
     return total / _TICKS

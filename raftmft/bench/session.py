@@ -287,7 +287,7 @@ class BenchSession:
             if not 1 <= length <= MAX_REPLY:
                 raise SessionLost("the server does not speak SFTP")
             return await self._stdout.readexactly(length)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             raise SessionLost("the session ended") from None
 
 

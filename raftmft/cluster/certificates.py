@@ -308,7 +308,7 @@ def is_signed_by(certificate: bytes, authority: bytes, data: bytes, signature: b
             return False
         public_key.verify(signature, data, ec.ECDSA(hashes.SHA256()))
         return True
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
 
 

@@ -36,9 +36,9 @@ async def check(host: str, port: int, word: bytes) -> None:
                 problem = "a different service answered"
                 if await stream.receive_some(WORD_BYTES) == word:
                     return
-        except (socket.gaierror, UnicodeError):
+        except socket.gaierror, UnicodeError:
             problem = "unknown host name"
-        except (OSError, OverflowError, trio.BrokenResourceError):
+        except OSError, OverflowError, trio.BrokenResourceError:
             problem = "no connection"
     raise RaftmftError(
         f"the cluster cannot reach this host at {address_text(host, port)} ({problem}): check "

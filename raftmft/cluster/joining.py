@@ -253,7 +253,7 @@ async def ask(
             with trio.fail_after(answer_wait_s):
                 await stream.send_all(joining.encode_request(joining.KINDS[type(asked)], asked))
                 status, value = joining.decode_answer(await _read_frame(stream))
-        except (trio.BrokenResourceError, trio.TooSlowError, OSError):
+        except trio.BrokenResourceError, trio.TooSlowError, OSError:
             raise ResponseLost from None
         return status, value, greeting.authority
     finally:
@@ -274,7 +274,7 @@ def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address:
         leaf = x509.load_der_x509_certificate(leaf_der)
         pinned = [one for one in trusted if fingerprint_of_pem(certificate_pem(one)) == token.ca_fingerprint]
         issuers = authority_file.with_successors(pinned[0], greeting.authority) if pinned else []
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise other_cluster from None
     if greeting.cluster_id != token.cluster_id:
         raise other_cluster

@@ -173,7 +173,7 @@ def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
         for key in keys:
             check_key(key.name, key.key)
         return KeyExport(str(cluster), str(cluster_id), int(made_ms), keys)
-    except (FrameError, ValueError, TypeError):
+    except FrameError, ValueError, TypeError:
         raise damaged from None
 
 

@@ -186,6 +186,6 @@ def _decode(path: Path, data: bytes) -> list[RingKey]:
         keys = [RingKey(name, base, key) for name, base, key in unpack(body)]
         for key in keys:
             check_key(key.name, key.key)
-    except (FrameError, ValueError, TypeError):
+    except FrameError, ValueError, TypeError:
         raise damaged from None
     return keys

@@ -543,7 +543,7 @@ class _Link:
         try:
             if self.stream.idle and self.stream.send_now(self._batch()) and not self._queue:
                 return True
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return self._fail()
         self._wake.set()
         return True

@@ -76,7 +76,7 @@ async def can_connect(address: tuple[str, int]) -> bool:
         try:
             async with await trio.open_tcp_stream(*address) as stream:
                 await stream.send_all(PROBE)
-        except (socket.gaierror, trio.BrokenResourceError):
+        except socket.gaierror, trio.BrokenResourceError:
             pass  # neither shows that the line is blocked
         except OSError:
             return False

@@ -189,7 +189,7 @@ def _other_end(sock: socket.socket) -> str:
     try:
         host, port = sock.getpeername()[:2]
         return address_text(host, port)
-    except (OSError, ValueError):  # already disconnected, or not an IP socket
+    except OSError, ValueError:  # already disconnected, or not an IP socket
         return ""
 
 

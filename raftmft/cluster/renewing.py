@@ -81,7 +81,7 @@ def _is_matching_pair(certificate: Path, key: Path) -> bool:
         private = serialization.load_pem_private_key(read_key_file(key), password=None)
         form = (serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
         return public.public_bytes(*form) == private.public_key().public_bytes(*form)
-    except (ValueError, TypeError, OSError):
+    except ValueError, TypeError, OSError:
         return False
 
 

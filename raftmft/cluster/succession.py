@@ -108,7 +108,7 @@ def chain_of(certificate: bytes, limit: int = MAX_ENDORSEMENTS) -> Chain:
         try:
             der, signature = unpack(base64.b64decode(b"".join(text.split()), validate=True))
             x509.load_der_x509_certificate(der)
-        except (FrameError, binascii.Error, ValueError, TypeError):
+        except FrameError, binascii.Error, ValueError, TypeError:
             return ()
         if type(signature) is not bytes or len(der) > MAX_CERTIFICATE or len(signature) > MAX_SIGNATURE:
             return ()
@@ -153,7 +153,7 @@ def _has_signed(der: bytes, statement: bytes, signature: bytes) -> bool:
             return False
         key.verify(signature, statement, ec.ECDSA(hashes.SHA256()))
         return True
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
 
 

@@ -282,7 +282,7 @@ class Turn:
                 _send_unawaited(link, message, operation_id)  # the node must still release the upload
             self._check_quorum()
             return await link.request(message, operation_id)
-        except (NoQuorum, OutcomeUnknown):
+        except NoQuorum, OutcomeUnknown:
             if not self.is_expired:
                 self._overlap.expire()
             raise

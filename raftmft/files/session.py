@@ -367,7 +367,7 @@ class FileSession:
         try:
             if not writable(handle).try_write(offset, data):
                 return False
-        except (RaftmftError, FileError):
+        except RaftmftError, FileError:
             if not has_failed(handle):
                 return False  # `write` fails in the same way, and can wait to report that
             note_refused_write(handle, offset + len(data))

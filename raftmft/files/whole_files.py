@@ -58,7 +58,7 @@ class WholeFiles:
         """Returns what is published at a path, or None if that is nothing or the path is refused."""
         try:
             return (await self.describe(path)).entry
-        except (Refused, BadPath):
+        except Refused, BadPath:
             return None
 
     async def describe_readable(self, path: bytes, *, is_download: bool) -> Described:

@@ -39,7 +39,7 @@ def store(data_dir: Path, token: GatewayToken) -> None:
     try:
         if jsonfile.read(path, KIND, FORMAT).get("secret") == token.secret.hex():
             return
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         pass
     if (data_dir / "raftmft.toml").exists():
         raise ConfigError(f"{data_dir} belongs to a member; run the gateway on a host without the cluster's data")
@@ -63,7 +63,7 @@ def default_listen(data_dir: Path) -> str:
     """Returns the default of --listen, which is chosen with the first token. A file without it means IPv4."""
     try:
         return str(jsonfile.read(data_dir / FILE_NAME, KIND, FORMAT).get("listen", families.ANY_IPV4))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return families.default_listen()
 
 
@@ -90,7 +90,7 @@ def load(data_dir: Path) -> Identity:
             f"{data_dir} has no enrolled gateway; run 'raftmft gateway add NAME --address HOST' on a "
             "member, and give its token with --token"
         ) from None
-    except (AttributeError, KeyError, TypeError, ValueError, ssl.SSLError):
+    except AttributeError, KeyError, TypeError, ValueError, ssl.SSLError:
         raise ConfigError(
             f"{path} is damaged; run 'raftmft gateway token NAME' on a member, and give the new token with --token"
         ) from None

@@ -76,7 +76,7 @@ class Port:
         for _ in range(MAX_ACCEPTS_A_TURN):
             try:
                 connection, peer = self.socket.accept()
-            except (BlockingIOError, ConnectionError):
+            except BlockingIOError, ConnectionError:
                 return
             except OSError as error:  # such as too many open files, which would make the event loop spin
                 self._failures.say("port %d cannot accept a connection: %s", self.number, error.strerror)

@@ -196,7 +196,7 @@ class PushJournal:
         try:
             scope, fields = json.loads(task.progress)
             self.progress = PushProgress(**fields) if scope == task.scope else PushProgress()
-        except (ValueError, TypeError):  # nothing was saved, or another kind of action saved it
+        except ValueError, TypeError:  # nothing was saved, or another kind of action saved it
             self.progress = PushProgress()
 
     async def has_delivered(self, source: PushSource) -> bool:

@@ -451,7 +451,7 @@ class TlsStream(asyncio.BufferedProtocol):
             queued = int.from_bytes(fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
             if is_closed and (queued or not self._is_shut_down):  # otherwise, both FINs were acknowledged
                 raise ConnectionResetError
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.abort()
             raise ConnectionLost("the client reset the connection") from None
         return self._transport.get_write_buffer_size() + queued

@@ -66,7 +66,7 @@ def _binding() -> tuple[ctypes.PyDLL, object] | None:
             function = getattr(library, name)
             function.restype, function.argtypes = signature
         return library, _CALLBACK(partial(_may_continue, library))
-    except (AttributeError, MemoryError):  # a security policy may forbid the executable memory of a callback
+    except AttributeError, MemoryError:  # a security policy may forbid the executable memory of a callback
         return None
 
 

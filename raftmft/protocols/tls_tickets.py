@@ -42,7 +42,7 @@ def openssl() -> ctypes.PyDLL | None:
         library.SSL_get_SSL_CTX.argtypes = library.SSL_new_session_ticket.argtypes = (ctypes.c_void_p,)
         library.SSL_get_SSL_CTX.restype = ctypes.c_void_p
         library.SSL_CTX_set_timeout.argtypes = ctypes.c_void_p, ctypes.c_long
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return library if library.OpenSSL_version_num() == ssl.OPENSSL_VERSION_NUMBER else None
 

@@ -118,6 +118,6 @@ def read_anchor(disk: Disk, journal_path: str) -> Anchor | None:
         if magic != MAGIC or version != VERSION or zlib.crc32(body) != int.from_bytes(data[-_CRC_BYTES:], "little"):
             return None
         image.replay(body[_HEAD.size :])
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return None
     return Anchor(number, salt, offset, image)

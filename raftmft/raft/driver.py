@@ -543,5 +543,5 @@ class RaftDriver:
         """Proposes a no-op and returns its index once it is applied locally, or 0 if that fails within ROUND_S."""
         try:
             return (await self.propose(Envelope(NoOp()), timeout_s=ROUND_S)).index
-        except (NotApplied, OutcomeUnknown):
+        except NotApplied, OutcomeUnknown:
             return 0

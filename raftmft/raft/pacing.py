@@ -101,7 +101,7 @@ def thread_busy_s() -> float:
         with open("/proc/thread-self/schedstat", "rb", buffering=0) as file:
             fields = file.read(128).split()  # nanoseconds on a CPU, nanoseconds waiting for one, time slices
         waited_s = int(fields[1]) / 1e9
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         waited_s = 0.0
     return time.thread_time() + waited_s
 

@@ -85,7 +85,7 @@ class Snapshotter:
             while True:
                 try:
                     await self._do_due_work()
-                except (StateFailed, ProgramTooOld):
+                except StateFailed, ProgramTooOld:
                     raise
                 except (OSError, RaftmftError) as error:
                     self.on_error(error)
@@ -231,7 +231,7 @@ class Snapshotter:
                 incoming = self._checkpointer.checkpoint.incoming()
                 snapshot = await SnapshotFetch(self._fetch, member, self._folder, incoming).run(offer)
                 await self._replace(snapshot, incoming)
-        except (StateFailed, ProgramTooOld):
+        except StateFailed, ProgramTooOld:
             raise  # a retry cannot help, so the node stops
         except (OSError, RaftmftError, FrameError) as error:
             logger.warning(

@@ -99,7 +99,7 @@ class RepositoryKeys:
             private = X25519PrivateKey.from_private_bytes(self.private_key)
             shared = private.exchange(X25519PublicKey.from_public_bytes(public))
             return self._seal_cipher(shared, public, name).decrypt(bytes(NONCE_SIZE), sealed[KEY_SIZE:], None)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise ObjectDamaged(f"the cluster key in {name} cannot be decrypted; choose another snapshot") from None
 
     def _seal_cipher(self, shared: bytes, ephemeral: bytes, name: str) -> AESGCM:

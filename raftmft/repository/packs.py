@@ -150,7 +150,7 @@ def open_blob(cipher: AESGCM, place: BlobLocation, encrypted: Buffer, *, rehash:
         content = cipher.decrypt(place.offset.to_bytes(NONCE_SIZE), encrypted, place.id)
         if place.encoding == ZLIB:
             content = zlib.decompressobj().decompress(content, MAX_BLOB_BYTES)
-    except (InvalidTag, zlib.error):
+    except InvalidTag, zlib.error:
         return None
     return content if not rehash or blake3(content).digest() == place.id else None
 

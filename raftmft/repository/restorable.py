@@ -95,7 +95,7 @@ class PackCheck:
                 self._intact_blocks.update(block_id for block_id, _ in self._repository.read_many(unknown, lost))
                 if not self._lost_blocks.isdisjoint(ids):
                     return False
-        except (BlobUnavailable, ObjectUnreadable):
+        except BlobUnavailable, ObjectUnreadable:
             return False
         return True
 

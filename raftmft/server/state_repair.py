@@ -114,7 +114,7 @@ def _read_incidents(data_dir: DataDir) -> list[Incident]:
             return incidents
     except FileNotFoundError:
         return []
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         pass
     log.warning("%s is damaged and is ignored; delete it", path, extra=fields(file=path))
     return []

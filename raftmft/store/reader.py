@@ -92,7 +92,7 @@ class SegmentReader:
             wanted = format.RECORD_HEADER + length
             record = memoryview(bytearray(wanted)) if length < CHUNK_SIZE else CHUNK_MEMORY.take()[:wanted]
             size = os.preadv(file.fd, [record], location.offset - format.RECORD_HEADER, _RWF_NOWAIT)
-        except (OSError, NotImplementedError):  # some file systems, such as tmpfs, do not support the flag
+        except OSError, NotImplementedError:  # some file systems, such as tmpfs, do not support the flag
             return None
         finally:
             self._lock.release()
@@ -144,7 +144,7 @@ class SegmentReader:
             _, group_end, _ = group[-1]
             try:
                 data = memoryview(self._pread(locations[first], group_end - start, start))
-            except (ChunkCorrupt, OSError):
+            except ChunkCorrupt, OSError:
                 continue
             for offset, end, number in group:
                 found[number] = data[offset - start : end - start] or None

@@ -155,7 +155,7 @@ class SegmentReclaimer:
             if garbage > SLACK_BYTES:
                 try:
                     self._index.adopt(segment)
-                except (SegmentBusy, StoreFull, OSError):
+                except SegmentBusy, StoreFull, OSError:
                     pass  # it is still being written, or there is still no space to finish it
         due = self._space.due()
         if due is None:

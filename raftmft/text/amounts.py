@@ -69,7 +69,7 @@ def size_of(text: str) -> int:
         return int(_number(match[1], match[0]) * _BYTES[match[2].lower()])
     except Ambiguous:
         raise
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise ValueError(f"{_shown(text)} is not a size; write for example 50GiB, 500MB or 1048576") from None
 
 
@@ -105,7 +105,7 @@ def duration_of(text: str) -> int:
         return int(seconds) + _days_in(months) * _DAY_S
     except Ambiguous:
         raise
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise ValueError(f"{_shown(text)} is not a time; write for example 90s, 30m, 12h, 7d, 6mo or 7y") from None
 
 
@@ -143,7 +143,7 @@ def moment_of(text: str, now: datetime, *, day: timedelta = timedelta(0), back: 
         return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
     except Ambiguous:
         raise
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError(
             f"{_shown(text)} is not a time; write for example 2027-03-01, 2027-03-01T18:00:00Z (UTC) or 30d"
         ) from None

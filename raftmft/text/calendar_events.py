@@ -105,7 +105,7 @@ class Occurrences:
             added, omitted = (
                 {self._day(value) for value in event.get(name, "").split(",") if value} for name in ("RDATE", "EXDATE")
             )
-        except (ValueError, KeyError, OverflowError):
+        except ValueError, KeyError, OverflowError:
             raise ValueError("has an invalid date") from None
         if extra.days >= MAX_RANGE_DAYS:
             raise ValueError("lasts more than a year")
@@ -115,7 +115,7 @@ class Occurrences:
             try:
                 rule = _Rule(event["RRULE"], first)
                 until = self._local(rule.until).date() if isinstance(rule.until, datetime) else rule.until
-            except (ValueError, KeyError, OverflowError):
+            except ValueError, KeyError, OverflowError:
                 raise ValueError(_UNSUPPORTED) from None
             if rule.is_endless and not rule.is_yearly:
                 raise ValueError("has no end, and repeats other than yearly")
@@ -166,7 +166,7 @@ class Occurrences:
                 if moment.year - shift >= horizon:
                     return
                 yield moment.date().replace(year=moment.year - shift)
-        except (ValueError, IndexError):  # such as the 40th Monday of a month
+        except ValueError, IndexError:  # such as the 40th Monday of a month
             self._spend(rule.steps_for(datetime.max - reached))
             raise ValueError(_UNSUPPORTED) from None
         self._spend(rule.steps_for(datetime.max - reached))

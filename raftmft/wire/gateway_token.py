@@ -64,7 +64,7 @@ def decode(text: str) -> GatewayToken:
             type(name) is str and type(secret) is bytes and len(secret) == SECRET_BYTES and type(certificate) is bytes
         ):
             raise ValueError
-    except (ValueError, TypeError, FrameError):
+    except ValueError, TypeError, FrameError:
         raise ConfigError(
             "the gateway token is truncated or altered; copy all of it, or create a new one with raftmft "
             "gateway token NAME"

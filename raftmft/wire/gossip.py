@@ -180,7 +180,7 @@ class GossipCodec:
             return self._drop("mac")
         try:
             parsed = _parse(body, self._is_new_load)
-        except (FrameError, ValueError):
+        except FrameError, ValueError:
             return self._drop("malformed")
         if parsed.to != self._me:
             return self._drop("misaddressed")

@@ -131,7 +131,7 @@ def decode_token(text: str) -> JoinToken:
             raise ValueError
         for address in addresses:
             address_of(address)
-    except (ValueError, TypeError, binascii.Error, FrameError, ConfigError):
+    except ValueError, TypeError, binascii.Error, FrameError, ConfigError:
         raise ConfigError(_BROKEN) from None
     return JoinToken(cluster_id, fingerprint.hex(), secret, expires_ms, tuple(addresses), proof_key)
 

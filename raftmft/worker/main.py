@@ -395,7 +395,7 @@ class Worker:
                         pass
                 finally:
                     self._turning -= 1
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             pass
         connection.close()
 

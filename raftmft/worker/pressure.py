@@ -50,5 +50,5 @@ def _waited_s() -> float:
     try:
         with open("/proc/self/schedstat", "rb", buffering=0) as file:
             return int(file.read().split()[1]) / 1e9
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return 0.0

@@ -84,7 +84,7 @@ def replanted(rng: random.Random, data: bytes) -> bytes:
     """Where msgpack stands behind the first byte: the same tree with one value put in another's place."""
     try:
         tree = msgpack.unpackb(data[1:], strict_map_key=False)
-    except (ValueError, TypeError):  # TypeError: a list as a key
+    except ValueError, TypeError:  # TypeError: a list as a key
         return changed(rng, data, (data,))
     places: list[tuple[Any, Any]] = []
     waiting = [tree]

@@ -126,7 +126,7 @@ class Siege:
                         await kinds[kind]()
                 except TimeoutError:
                     self.unanswered[kind] += 1
-                except (OSError, asyncio.IncompleteReadError, asyncssh.Error, Status):  # channels fight over one name
+                except OSError, asyncio.IncompleteReadError, asyncssh.Error, Status:  # channels fight over one name
                     self.cut[kind] += 1
                 self.sent[kind] += kind != "session"
 

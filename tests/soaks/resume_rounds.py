@@ -297,7 +297,7 @@ class Rounds:
         try:
             with urllib.request.urlopen(self.cluster.node(node)["admin"] + "/readyz", timeout=5) as answer:
                 return answer.status == 200
-        except (urllib.error.URLError, OSError):
+        except urllib.error.URLError, OSError:
             return False
 
 

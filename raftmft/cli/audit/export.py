@@ -157,7 +157,7 @@ def _record(line: bytes, number: int) -> tuple[tuple[Any, ...], bytes]:
         if record or len(stored) != len(GENESIS) or type(fields[0]) is not int:
             raise ValueError
         return fields, stored
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         raise RaftmftError(
             f"line {number} is not an audit export record; create an export with raftmft audit export"
         ) from None

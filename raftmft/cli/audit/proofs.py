@@ -191,7 +191,7 @@ def _verified(source: IO[bytes], key_file: str) -> tuple[dict[str, Any], list[Re
         return receipt["checkpoint"], [proof["record"] for proof in receipt["proofs"]]
     try:
         document = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         document = None
     return verified(document, public_key(key_file))
 

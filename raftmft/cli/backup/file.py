@@ -101,7 +101,7 @@ def fetch(client: Client, made: dict[str, Any], target: Path, tell: Callable[[st
                 tell(f"block {number + 1} of {len(wanted.blocks)}")
             writer.finish(wanted.term, wanted.configuration, wanted.raw_bytes)
         part = folder.name(wanted)
-    except (FrameError, binascii.Error, KeyError, TypeError):
+    except FrameError, binascii.Error, KeyError, TypeError:
         raise wrong from None
     try:
         os.link(part, target)  # unlike a rename it replaces nothing

@@ -240,7 +240,7 @@ def _error(status: int, data: bytes) -> RaftmftError:
     try:
         table = json.loads(data)
         text, code = str(table["error"]), str(table["code"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         text = " ".join(data.decode(errors="replace").split())[:400] or f"HTTP status {status}"
         code = ""
     if code == "no_quorum":

@@ -43,7 +43,7 @@ class Preview:
         may_ask = not self.yes and is_interactive()
         try:
             impact = self._fetch(command, query)
-        except (NodeUnreachable, NoQuorum):
+        except NodeUnreachable, NoQuorum:
             raise
         except RaftmftError:
             if self.dry_run or may_ask:

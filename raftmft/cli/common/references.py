@@ -48,7 +48,7 @@ def resolve(document: dict[str, Any], directory: Path) -> dict[str, str]:
 def _is_absent(path: Path) -> bool:
     try:
         path.stat()
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return True
     except OSError:  # reading it reports the cause
         pass

@@ -353,7 +353,7 @@ def _private_key(file: str) -> str:
         except TypeError:  # it needs a passphrase
             lines = textwrap.fill(base64.b64encode(data).decode(), 64)
             return f"-----BEGIN ENCRYPTED PRIVATE KEY-----\n{lines}\n-----END ENCRYPTED PRIVATE KEY-----\n"
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             pass
     with suppress(ValueError):
         text = text_of_bytes(data)

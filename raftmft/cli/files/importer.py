@@ -342,7 +342,7 @@ class Importer:
             self._check_running()
             try:
                 return request()
-            except (NodeUnreachable, NoQuorum, OutcomeUnknown):
+            except NodeUnreachable, NoQuorum, OutcomeUnknown:
                 self._has_retried = True
                 deadline_s = deadline_s or time.monotonic() + RETRY_FOR_S
                 if time.monotonic() > deadline_s:

@@ -245,7 +245,7 @@ def _read_result(file: str) -> dict[str, Any]:
     try:
         found = json.loads(Path(file).read_text())
         _rows(found)
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise ConfigError(f"{file} is not a result of raftmft bench; save one with -o json") from None
     return dict(found)
 

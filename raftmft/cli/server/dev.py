@@ -140,7 +140,7 @@ class DevCluster:
         """Creates a new cluster in the directory, or reads the plan of the existing one."""
         try:
             self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        except (FileExistsError, NotADirectoryError):
+        except FileExistsError, NotADirectoryError:
             raise ConfigError(f"{self.folder} is not a directory; give another --dir") from None
         plan = self.folder / PLAN
         about = self.folder / "cluster.json"
@@ -441,7 +441,7 @@ def _running(data_dir: Path) -> int | None:
     except OSError:
         try:
             return int(DataDir(data_dir).pid_file.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None  # it has just started and has not written its pid yet
     finally:
         os.close(fd)

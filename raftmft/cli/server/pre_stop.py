@@ -113,7 +113,7 @@ def wait_while_needed(client: Client, pods: StatefulSet, name: str, deadline: fl
             if status["verdict"] != "no-quorum":
                 had_quorum_at = time.monotonic()
             reason = _why_wait(client, pods, name, status)
-        except (NodeUnreachable, NotFound):
+        except NodeUnreachable, NotFound:
             return  # a node that is not running, or not a member, serves nobody
         except RaftmftError as error:
             reason = str(error)

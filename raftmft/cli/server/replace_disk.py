@@ -69,6 +69,6 @@ def replace_disk(data_dir: str, accept_foreign_content: bool, output: str) -> No
 def _has_own_disks(member: DataDir) -> bool:
     try:
         check_disks(member)
-    except (WrongDisk, PermissionError):
+    except WrongDisk, PermissionError:
         return False
     return True

@@ -96,7 +96,7 @@ class AcmeOrders:
         try:
             spec = json.loads(command.spec)
             what = clipped(f"{' '.join(spec['names'])} at {spec['directory']}")
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             raise Refuse(Code.INVALID, "these are not the settings of ACME") from None
         if spec != acme.spec:
             acme.job = None

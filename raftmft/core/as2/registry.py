@@ -81,7 +81,7 @@ class ProfileRegistry(ProfileStore):
             try:
                 profile = (Identity if kind == IDENTITY else Partner)(name, 0, **fields_of(command.spec))
                 details = changes_of(audited(before) if before else None, audited(profile))
-            except (ValueError, TypeError, AttributeError, OverflowError, RecursionError):
+            except ValueError, TypeError, AttributeError, OverflowError, RecursionError:
                 raise Refuse(Code.INVALID, f"the definition of the AS2 {kind} is malformed") from None
             self._store(profile)
             text = f"{'set' if before else 'add'} {name}: {'; '.join(details) or 'nothing changed'}"

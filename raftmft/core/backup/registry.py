@@ -117,7 +117,7 @@ class Backups:
             settings = TargetSettings.decode(command.settings)
             if settings.verify_every_s and self._settings.level < RELEASE_0_4:
                 raise ValueError("earlier versions do not know this setting")
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise Refuse(Code.INVALID, "the settings of the backup target are malformed") from None
         if settings.append_only and settings.keep:
             raise Refuse(Code.INVALID, "an append-only target keeps every snapshot; omit the --keep options")
@@ -410,7 +410,7 @@ def no_target(name: str) -> str:
 def _check_object(text: str) -> None:
     try:
         is_object = type(json.loads(text)) is dict
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         is_object = False
     if not is_object:
         raise Refuse(Code.INVALID, "the arguments and result of a backup job are JSON objects")

@@ -174,7 +174,7 @@ def _parsed(text: str) -> dict[str, Any]:
         json.dumps(spec, ensure_ascii=False).encode()
         if isinstance(spec["url"], str):
             return dict(spec)
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except ValueError, TypeError, KeyError, RecursionError:
         pass
     raise Refuse(Code.INVALID, "the definition of the connection is malformed")
 

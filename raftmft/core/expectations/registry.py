@@ -146,7 +146,7 @@ def _parsed(text: str) -> tuple[dict[str, Any], Terms]:
         terms = Terms.of(spec)
         check_selection(spec)
         json.dumps(spec, ensure_ascii=False).encode()
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise Refuse(Code.INVALID, "the definition of the expectation is malformed") from None
     if not (
         terms.names

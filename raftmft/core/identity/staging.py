@@ -82,7 +82,7 @@ class Staging:
             changes = [Change(*change) for change in json.loads(data)]
             if any(tuple(map(type, change)) != (str, str, str, dict) for change in changes):
                 raise TypeError
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise Refuse(Code.INVALID, "this is no list of changes") from None
         if len(changes) > MAX_CHANGES:
             raise Refuse(Code.LIMIT, TOO_MANY)

@@ -80,7 +80,7 @@ class MailServerStore:
     def _set(self, command: MailServerSet) -> dict[str, Any]:
         try:
             what = f"set {clipped(json.loads(command.spec)['server'])}" if command.spec else "remove"
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             raise Refuse(Code.INVALID, "these are not the settings of a mail server") from None
         self._settings.put(_SPEC, command.spec)
         self._settings.put(_SEALED, command.sealed if command.spec else b"")

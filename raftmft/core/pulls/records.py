@@ -289,5 +289,5 @@ def decoded(text: str) -> RemoteFile:
     """Returns the remote file that a command describes. Raises Refuse(INVALID)."""
     try:
         return RemoteFile.decode(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Refuse(Code.INVALID, "the description of the remote file is malformed") from None

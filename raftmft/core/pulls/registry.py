@@ -163,7 +163,7 @@ class PullJobs:
                 raise ValueError
         except InvalidSetting as error:
             raise Refuse(Code.INVALID, str(error)) from None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise Refuse(Code.INVALID, "the settings of the job are malformed") from None
         if self._connections.require(settings.connection).spec.get("as2_partner"):
             raise Refuse(Code.INVALID, only_sends(settings.connection))
@@ -364,7 +364,7 @@ class PullJobs:
         now_ms = self._settings.schedule_ms
         try:
             report = PullRunReport.decode(command.report)
-        except (ValueError, TypeError, RecursionError):
+        except ValueError, TypeError, RecursionError:
             raise Refuse(Code.INVALID, "the report of the run is malformed") from None
         previous = self._store.last_finished(job.id)
         self._close(job, run, FAILED if error else DONE, error, report)

@@ -98,7 +98,7 @@ def _action(action: Any) -> str:
         name, *words = shlex.split(str(action["line"]))
         options = [word.split("=", 1) for word in words]
         return " ".join([name, *(f"{option}={shlex.quote(_option(option, value))}" for option, value in options)])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return "(unreadable)"
 
 

@@ -455,7 +455,7 @@ def _check(text: str, level: int) -> None:
         is_sound = spec["actions"] and all(type(spec[field]) is type(value) for field, value in READ_HERE.items())
         ",".join([*spec["groups"], spec["names"], spec.get("protocols", "") if level >= WEB_ACCESS else ""]).encode()
         check_selection(spec)
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         is_sound = False
     if not is_sound or (spec["networks"] and ",".join(parse_sources(spec["networks"])) != spec["networks"]):
         raise Refuse(Code.INVALID, "this is no rule")

@@ -57,7 +57,7 @@ def verified(document: Any, public: str) -> tuple[dict[str, Any], list[Record]]:
         return checkpoint, [_proven(proof, _hash(checkpoint["root"])) for proof in document["proofs"]]
     except InvalidSignature:
         raise RaftmftError("the checkpoint was modified, or signed with another key; do not rely on it") from None
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         raise RaftmftError("this is not a proof or checkpoint; create one with raftmft audit prove") from None
 
 

@@ -85,7 +85,7 @@ def web_server_of(url: str) -> Endpoint:
         if not parts.hostname or parts.port == 0 or parts.fragment or ":" in user or not user.isprintable():
             raise ValueError
         host = host_of(parts.hostname)
-    except (ValueError, ConfigError):
+    except ValueError, ConfigError:
         raise ValueError("the URL of an AS2 server must look like https://[USER@]HOST[:PORT]/PATH") from None
     if parts.password is not None:
         raise ValueError("the URL must not contain a password; give it with --password-file")

@@ -222,5 +222,5 @@ def _check(spec: Fields, defaults: Fields) -> None:
         raise ValueError("a date offset needs a placeholder in the names, like orders-{{date}}.csv")
     try:
         ZoneInfo(spec["zone"])
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError(f"this host does not know the time zone {spec['zone']}; update its tzdata") from None

@@ -39,7 +39,7 @@ class Schedule:
         """Raises ValueError if this host does not know the time zone."""
         try:
             self.zone = ZoneInfo(spec["zone"])
-        except (KeyError, OSError):
+        except KeyError, OSError:
             raise ValueError(f"this host does not know the time zone {spec['zone']}; update its tzdata") from None
         self._spec = spec
         self._holidays = frozenset(spec["holidays"])

@@ -37,7 +37,7 @@ class ClusterCertificates:
             answer = answers.get(member, "it does not respond")
             try:
                 search.add([_of_port(name, *port) for port in answer["ports"]])
-            except (TypeError, ValueError, KeyError, OverflowError):
+            except TypeError, ValueError, KeyError, OverflowError:
                 search.unchecked.append(f"the ports of member {name}: {clipped(str(answer))}")
 
     def _in_state(self) -> Iterator[Expiry]:

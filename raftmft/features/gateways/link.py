@@ -187,7 +187,7 @@ class GatewayLink:
         again = f"create a new token with raftmft gateway token {gateway.name}"
         try:
             hello = await channel.receive()
-        except (ConnectionError, trio.BrokenResourceError):
+        except ConnectionError, trio.BrokenResourceError:
             raise ConnectionError(
                 f"it refuses the members' key, so it was started with another token; {again}"
             ) from None

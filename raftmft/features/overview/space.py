@@ -97,7 +97,7 @@ class SpaceHistory:
         try:
             samples = jsonfile.read(self._path, _KIND, _FORMAT)["samples"]
             return [SpaceSample(int(time_ms), int(used_bytes)) for time_ms, used_bytes in samples]
-        except (OSError, ValueError, TypeError, KeyError, ConfigError):
+        except OSError, ValueError, TypeError, KeyError, ConfigError:
             return []
 
 

@@ -160,7 +160,7 @@ class Attempt:
             removed = self._removal.count
             try:
                 await self._work_through(listing, rechecks=number == 1)
-            except (RaftmftError, JobEdited):
+            except RaftmftError, JobEdited:
                 with suppress(RaftmftError):
                     await self._removal.record()
                 raise

@@ -147,7 +147,7 @@ class Removal:
             try:
                 await self._fetcher.remove(marker, self._planner.selection.moved_path(marker.path), self._run.id)
                 removed.append(key)
-            except (NotFound, Changed):
+            except NotFound, Changed:
                 pass
             except FileError as error:
                 report.add_problem(text_of(marker.path), f"the marker cannot be {self._planner.removal}: {error}")

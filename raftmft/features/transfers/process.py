@@ -42,5 +42,5 @@ async def catch_up(
 async def _pack(fetch: Fetch, chunk_id: bytes) -> bytes | None:
     try:
         return bytes(await fetch(chunk_id))
-    except (RaftmftError, OSError):
+    except RaftmftError, OSError:
         return None

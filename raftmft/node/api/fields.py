@@ -158,7 +158,7 @@ def milliseconds_of(text: str) -> int:
     try:
         moment = datetime.fromisoformat(text)
         return int((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError(f"it must be a time like 2026-01-31T08:00:00Z, not '{clipped(text, 64)}'") from None
 
 
@@ -166,6 +166,6 @@ def _encodable(value: Fields) -> Fields:
     try:
         for piece in json.JSONEncoder(ensure_ascii=False, allow_nan=False).iterencode(value):  # dumps keeps the GIL
             piece.encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ValueError("it is nested too deeply, or is not valid Unicode text") from None
     return value

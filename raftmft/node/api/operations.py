@@ -216,7 +216,7 @@ async def _json(request: Request, most_bytes: int) -> Any:
         raise BadRequest(f"the request body was not received within {BODY_LIMIT_S:.0f} s")
     try:
         return await decoded(bytes(data)) if data else {}
-    except (ValueError, RecursionError):  # UnicodeDecodeError and over-long numbers are ValueErrors
+    except ValueError, RecursionError:  # UnicodeDecodeError and over-long numbers are ValueErrors
         raise BadRequest("the request body is not valid JSON") from None
 
 

@@ -68,7 +68,7 @@ class Flow:
             values: dict[str, Any] = json.loads(
                 unseal(self._cluster_key(), self._purpose + step, base64.b16decode(cookie))
             )
-        except (ValueError, SealBroken):
+        except ValueError, SealBroken:
             raise Rejected(Code.INVALID, "the sign-in was not started in this browser") from None
         if values["until_ms"] < now_ms():
             raise Rejected(Code.INVALID, "the response is for another sign-in, or has expired")

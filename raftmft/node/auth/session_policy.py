@@ -73,7 +73,7 @@ def is_within_hours(text: str, minute: int) -> bool:
     hours = parse_hours(text)
     try:
         return hours.hold(datetime.fromtimestamp(60 * minute, ZoneInfo(hours.zone)))
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         log.error(
             "this host does not know the time zone %s, so users with login hours in that zone are refused; "
             "update tzdata",

@@ -141,7 +141,7 @@ def seed_of(secret: str) -> bytes:
     text = "".join(secret.split()).replace("-", "").rstrip("=").upper()
     try:
         seed = base64.b32decode(text + "=" * (-len(text) % 8))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise BadRequest("a seed for one-time codes must be base32: the letters A to Z and digits 2 to 7") from None
     if not LEAST_SEED_BYTES <= len(seed) <= MAX_SEED_BYTES:
         raise BadRequest(

@@ -120,7 +120,7 @@ class ContentStore:
     async def _commit(self, used: Used, commit: Awaitable[T]) -> T:
         try:
             return await commit
-        except (OutcomeUnknown, trio.Cancelled):
+        except OutcomeUnknown, trio.Cancelled:
             self._in_use.doubt(used)
             raise
 

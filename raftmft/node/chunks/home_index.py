@@ -278,7 +278,7 @@ class HomeIndex:
         for index_id in dict.fromkeys(found.manifest.index_ids()):
             try:
                 listed = bytes(await self._read_index(index_id))
-            except (RaftmftError, OSError):
+            except RaftmftError, OSError:
                 continue  # the chunks that it lists will not be deduplicated
             if not await add(listed):
                 return

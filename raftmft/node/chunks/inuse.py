@@ -246,7 +246,7 @@ class InUse:
             for index_id in dict.fromkeys(content.index_ids()):
                 try:
                     found |= keys.intersection(keys_of(bytes(await self._read_index(index_id))))
-                except (RaftmftError, OSError):
+                except RaftmftError, OSError:
                     return keys  # the unreadable index chunk may list any of them
         return found
 

@@ -36,7 +36,7 @@ async def files_of(
                 break
             try:
                 content = bytes(await read_index(index_id))
-            except (RaftmftError, OSError):
+            except RaftmftError, OSError:
                 continue
             found |= {chunk_id: where for chunk_id in ids if chunk_id not in found and chunk_id in content}
     browser = state.machine.browser

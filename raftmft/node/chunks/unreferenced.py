@@ -75,7 +75,7 @@ class UnreferencedCounter:
                     else self._links.request(member, OPERATION, question, timeout_s=COUNT_LIMIT_S)
                 )
                 found[member] = Unreferenced(*(int(answer[field.name]) for field in fields(Unreferenced)))
-            except (RaftmftError, OSError, KeyError, TypeError, ValueError):
+            except RaftmftError, OSError, KeyError, TypeError, ValueError:
                 return
 
         async with trio.open_nursery() as nursery:

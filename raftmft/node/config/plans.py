@@ -167,7 +167,7 @@ async def _start(epoch: Epoch, staging: Sequence[Stage], start: Start) -> None:
         except OutcomeUnknown:
             raise NotApplied("the cluster did not accept the changes in time; nothing was changed, try again") from None
         await epoch.value(start)
-    except (Rejected, NotApplied):
+    except Rejected, NotApplied:
         with suppress(RaftmftError):
             await epoch.execute(Stage(start.plan))
         raise

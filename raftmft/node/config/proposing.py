@@ -37,7 +37,7 @@ async def arrange(epoch: Epoch, changes: Sequence[Change], actor: str) -> dict[s
         except OutcomeUnknown:
             raise NotApplied("the cluster did not accept the changes in time; nothing was changed, try again") from None
         return await epoch.value(Arrange(rest, actor, plan, len(parts)), timeout_s=LONG_LIMIT_S)
-    except (Rejected, NotApplied):
+    except Rejected, NotApplied:
         with suppress(RaftmftError):
             await epoch.execute(Stage(plan))
         raise

@@ -84,7 +84,7 @@ def read_document(data: bytes, name: str) -> dict[str, Any]:
         raise ValueError(f"{name}, line {line}: {error.problem}{hint}") from None
     except (yaml.YAMLError, ValueError, TypeError) as error:
         raise ValueError(f"{name}: {clipped(' '.join(str(error).split()))}") from None
-    except (LookupError, AttributeError):  # PyYAML's constructors, for "!!bool maybe" and the like
+    except LookupError, AttributeError:  # PyYAML's constructors, for "!!bool maybe" and the like
         raise ValueError(f"{name}: a value does not match its !!tag; remove the tag") from None
 
 

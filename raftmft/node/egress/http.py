@@ -83,7 +83,7 @@ def _timestamp(http_date: str) -> float | None:
     try:
         moment = parsedate_to_datetime(http_date)
         return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 
@@ -160,7 +160,7 @@ async def request(
         sent |= forwarder.headers
     try:
         head = h11.Request(method=method, target=target, headers=list(sent.items()))
-    except (h11.LocalProtocolError, UnicodeError):
+    except h11.LocalProtocolError, UnicodeError:
         raise Failed(
             "a header contains characters that HTTP does not allow; correct it with raftmft rule set", final=True
         ) from None

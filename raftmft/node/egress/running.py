@@ -100,7 +100,7 @@ async def _run_for(
         )
     try:
         account = await trio.to_thread.run_sync(_account, user, abandon_on_cancel=True)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         account = {}
     if account.get("user") == os.geteuid():
         return await run(argv, stdin, env=env, sink=sink)

@@ -49,7 +49,7 @@ def read_receipt(path: Path) -> Receipt | None:
     """Returns None if the file is damaged or has another format. Raises OSError."""
     try:
         receipt = Receipt(**jsonfile.read(path, KIND, FORMAT))
-    except (ValueError, TypeError, ConfigError):
+    except ValueError, TypeError, ConfigError:
         return None
     has_names = type(receipt.keys) is list and all(type(name) is str and name.isascii() for name in receipt.keys)
     return receipt if has_names and type(receipt.made_ms) is int and 0 < receipt.made_ms < 1 << 63 else None

@@ -30,7 +30,7 @@ def cluster_id_of(data_dir: DataDir) -> str | None:
     """Returns the cluster id of the directory's member, or None if its seed is missing or cannot be read."""
     try:
         return data_dir.read_seed().cluster_id
-    except (ConfigError, OSError):
+    except ConfigError, OSError:
         return None
 
 

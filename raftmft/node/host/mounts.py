@@ -121,7 +121,7 @@ def _resolved(path: PurePosixPath, mounts: Sequence[Mount]) -> PurePosixPath:
         if links < MAX_LINKS and (mount.point == _ROOT or mount.kind in IN_MEMORY):
             try:
                 target = done.parent / os.readlink(done)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue
             done = _ROOT
             waiting = [*target.parts[1:], *waiting]

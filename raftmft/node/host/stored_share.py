@@ -45,6 +45,6 @@ def read_share(data_dir: DataDir) -> StoredShare | None:
                     MANY_FILES if me in storing else 0,
                 ),
             ).fetchone()
-    except (ConfigError, sqlite3.Error, TypeError, ValueError):
+    except ConfigError, sqlite3.Error, TypeError, ValueError:
         return None
     return StoredShare(len(storing - {me}), replicas, files >= (1 if replicas >= len(storing) else MANY_FILES))

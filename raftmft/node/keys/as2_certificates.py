@@ -46,7 +46,7 @@ def facts_of(der: bytes) -> Facts:
     one = load_certificate(der)
     try:
         key = one.public_key()
-    except (UnsupportedAlgorithm, ValueError):
+    except UnsupportedAlgorithm, ValueError:
         key = None
     if not isinstance(key, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
         raise ValueError("the certificate has no valid RSA or ECDSA key; ask for one with an RSA key")

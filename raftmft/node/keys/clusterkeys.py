@@ -163,7 +163,7 @@ class ClusterKeys:
                 if not isinstance(key, bytes):
                     raise ValueError("no key")
                 self._ring.fetched(name, key)
-            except (PeerUnreachable, RequestFailed, RequestLost, ValueError, KeyError, TypeError):
+            except PeerUnreachable, RequestFailed, RequestLost, ValueError, KeyError, TypeError:
                 continue  # Another member may have it. If not, the warning below is logged.
             self._switch()
             log.info("the cluster key %s was fetched from %s", name, member, extra=fields(member=member))

@@ -52,7 +52,7 @@ def password_matches(stored: str, password: str) -> bool:
     """Whether the password matches the hash; False if the hash is unusable. This is slow, so call it in a thread."""
     try:
         return _check_of(stored)(password.encode())
-    except (ValueError, Argon2Error):
+    except ValueError, Argon2Error:
         return False
 
 
@@ -163,7 +163,7 @@ def _crypt_r() -> Callable[..., bytes | None] | None:
     for library in ("libcrypt.so.1", "libcrypt.so.2", None):  # musl has it in the C library itself
         try:
             function = ctypes.CDLL(library).crypt_r
-        except (OSError, AttributeError):
+        except OSError, AttributeError:
             continue
         function.argtypes = (ctypes.c_char_p, ctypes.c_char_p, ctypes.c_void_p)
         function.restype = ctypes.c_char_p

@@ -106,7 +106,7 @@ def _is_whole(kind: str, blob: str) -> bool:
     """Whether the base64 contains all fields of this key type. A mail program may have wrapped it anywhere."""
     try:
         fields = fields_of(base64.b64decode(blob + "=" * (-len(blob) % 4), validate=True))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return False
     return fields is not None and len(fields) == KEY_TYPES[kind]
 
@@ -125,7 +125,7 @@ def _of_ssh2(body: str) -> str:
         blob = base64.b64decode("".join(data), validate=True)
         (size,) = struct.unpack_from(">I", blob)
         kind = blob[4 : 4 + size].decode("ascii")
-    except (binascii.Error, ValueError, struct.error):
+    except binascii.Error, ValueError, struct.error:
         raise ValueError("the public key (RFC 4716) is damaged; copy the complete key") from None
     return f"{kind} {base64.b64encode(blob).decode()} {comment}".strip()
 
@@ -135,7 +135,7 @@ def _of_pem(block: str) -> str:
     try:
         key = serialization.load_pem_public_key(text.encode("ascii", "replace"))
         return key.public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH).decode()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise ValueError(
             "the public key (PEM) is damaged or of an unsupported type; use an Ed25519, ECDSA or RSA key"
         ) from None

@@ -70,5 +70,5 @@ def read_retired(path: Path) -> tuple[RingKey, ...]:
     """Returns the keys in the file, or none if it is missing or damaged. Raises OSError or RaftmftError."""
     try:
         return KeyRing.load(path).keys()
-    except (FileNotFoundError, KeysLost):
+    except FileNotFoundError, KeysLost:
         return ()

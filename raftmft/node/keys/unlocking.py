@@ -129,7 +129,7 @@ def rewrap(data_dir: DataDir) -> None:
         for path in _key_files(DataDir(folder)):
             try:
                 _rewrap_file(path)
-            except (KeysLocked, CorruptFile):
+            except KeysLocked, CorruptFile:
                 log.info("%s stays wrapped with the secret of its time", path)
             except OSError as error:
                 log.warning("%s stays as it is: %s", path, error.strerror)

@@ -42,7 +42,7 @@ def describe(certificate: bytes) -> ClientCa:
             parsed.subject == parsed.issuer,
             has_usage,
         )
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise ValueError("a certificate is damaged; export it again in PEM format") from None
 
 

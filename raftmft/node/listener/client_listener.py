@@ -401,7 +401,7 @@ class ClientListener:
                 await stream.send_eof()
                 while await stream.receive_some(4096):
                     pass  # Unread input would turn the close into a reset, which discards the message.
-            except (trio.BrokenResourceError, trio.ClosedResourceError, OSError):
+            except trio.BrokenResourceError, trio.ClosedResourceError, OSError:
                 pass
         connection.close()
 

@@ -57,6 +57,6 @@ class Departure:
             try:
                 with trio.fail_after(ASK_LIMIT_S):
                     remaining += await worker.link.request(request)
-            except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError):
+            except RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError:
                 remaining += worker.load
         return remaining

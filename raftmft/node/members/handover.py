@@ -96,7 +96,7 @@ class Handover:
                 elif leader is not None:
                     try:
                         await self._links.request(leader, HAND_OVER, {"to": member}, timeout_s=ANSWER_LIMIT_S)
-                    except (PeerUnreachable, RequestFailed, RequestLost):
+                    except PeerUnreachable, RequestFailed, RequestLost:
                         pass  # the next iteration asks the member that leads then
                 await trio.sleep(LOOK_EVERY_S)
         if self._driver.status().leader is None:
@@ -128,7 +128,7 @@ class Handover:
                 elif standing["placement"] < placement or standing["through"] < index or standing["missing"]:
                     state = FULL if standing["full"] else STUCK if standing["nowhere"] else COPYING
                     lacking.append(Lacking(name, state, standing["chunks"], standing["bytes"]))
-            except (PeerUnreachable, RequestFailed, RequestLost, KeyError, TypeError):
+            except PeerUnreachable, RequestFailed, RequestLost, KeyError, TypeError:
                 lacking.append(Lacking(name, DEAD if self.states().get(member) == "dead" else SILENT))
 
         async with trio.open_nursery() as nursery:

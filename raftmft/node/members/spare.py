@@ -80,7 +80,7 @@ def read_spare(data_dir: DataDir) -> Spare | None:
         if (magic, version, checksum) == (MAGIC, VERSION, zlib.crc32(body)):
             seed, authority, certificate, key, others = unpack(body)
             return Spare(seed, authority, certificate, key, tuple(Other(*other) for other in others))
-    except (struct.error, FrameError, ValueError, TypeError):
+    except struct.error, FrameError, ValueError, TypeError:
         pass
     log.warning(
         "%s is damaged or from another version; it will be rewritten", data_dir.spare, extra=fields(file=data_dir.spare)
@@ -136,7 +136,7 @@ def _reset_damaged_ring(data_dir: DataDir) -> None:
     path = data_dir.cluster_key
     try:
         KeyRing.load(path)
-    except (KeysLost, FileNotFoundError):
+    except KeysLost, FileNotFoundError:
         KeyRing.make_empty(path)
         log.error("%s is damaged; requesting the cluster key from the other members", path, extra=fields(file=path))
     except RaftmftError:
@@ -179,7 +179,7 @@ def _certificates_match(data_dir: DataDir) -> bool:
         for authority in trusted:
             authority.verify_directly_issued_by(authority)
         return authority_file.is_issued_by(x509.load_pem_x509_certificate(issued.certificate), trusted)
-    except (RaftmftError, ValueError, TypeError, InvalidSignature, FileNotFoundError):
+    except RaftmftError, ValueError, TypeError, InvalidSignature, FileNotFoundError:
         return False
 
 

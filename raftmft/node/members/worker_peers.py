@@ -89,7 +89,7 @@ class WorkerPeers:
         if worker is not None and self._members is not None:
             try:
                 await worker.pass_file(NewDataConnection(address, ticket if process else b""), accepted.fileno())
-            except (ConnectionError, trio.ClosedResourceError):
+            except ConnectionError, trio.ClosedResourceError:
                 pass  # the worker is draining or has exited, so the peer asks this node instead
 
     def _choose_worker(self, pid: int) -> Worker | None:

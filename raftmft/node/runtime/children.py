@@ -102,7 +102,7 @@ class Child(trio.abc.AsyncResource):
                 message := link.decode(await self._exactly(length)), list
             ):
                 return message
-        except (EOFError, OSError):
+        except EOFError, OSError:
             raise ChildFailed(
                 f"the {self._name} process ended unexpectedly; see the node's standard error and the system log"
             ) from None

@@ -100,7 +100,7 @@ class Epoch:
                     Envelope(MemberBoot(self._member, nonce, __version__, levels.CURRENT.newest)),
                     timeout_s=BOOT_ATTEMPT_S,
                 )
-            except (NotApplied, OutcomeUnknown):
+            except NotApplied, OutcomeUnknown:
                 await trio.sleep(0.1)  # no leader yet; the nonce makes another attempt harmless
                 continue
             if outcome.rejection is not None and outcome.rejection.code == Code.INVALID:

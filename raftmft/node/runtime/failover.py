@@ -205,7 +205,7 @@ class Failover:
                 if check := self.checks.get(one.kind):
                     await check(one)
                 return ""
-            except (NotApplied, OutcomeUnknown, _NotDue):
+            except NotApplied, OutcomeUnknown, _NotDue:
                 raise
             except (Failed, RaftmftError, OSError) as error:
                 return str(error) or one.error

@@ -137,7 +137,7 @@ def _run(schedule: str, moment_ms: int, *, back: bool) -> int:
         expression, zone = split_zone(schedule)
         is_fixed = not any(field.startswith("*") for field in expression.split()[-5:-3])
         return cron_run(expression, ZoneInfo(zone) if zone else UTC, moment_ms, back=back, is_fixed=is_fixed)
-    except (CronSimError, KeyError, ValueError, OSError, ZeroDivisionError):
+    except CronSimError, KeyError, ValueError, OSError, ZeroDivisionError:
         raise _invalid(schedule) from None
 
 

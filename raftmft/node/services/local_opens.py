@@ -234,7 +234,7 @@ class LocalOpens:
             pipe.released = pipe.recorded
             try:
                 await pipe.worker.link.request(ConfirmReports(pipe.may_open, pipe.released))
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 pass  # the worker is dead or about to be killed, and its sessions end with it
             except RaftmftError as error:
                 self._stop(pipe, error)

@@ -64,7 +64,7 @@ class ResumableUploads:
                 self._inline.check_content(is_encrypted=len(stored) > size, size_bytes=len(stored))
             manifest = Manifest(size, 0, blake3(stored).digest()) if stored else EMPTY
             return _progress(await self._epoch.value(c.ResumablePut(session, spec, manifest, stored, request.digest)))
-        except (Refuse, Rejected):
+        except Refuse, Rejected:
             return None
 
     @handles
@@ -74,7 +74,7 @@ class ResumableUploads:
         try:
             self._inline.check_content(is_encrypted=True)
             return not machine.inspection.scope.may_apply(*machine.resumable.check_put(session, request.spec))
-        except (Refuse, Rejected):
+        except Refuse, Rejected:
             return False
 
     @handles

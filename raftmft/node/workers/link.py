@@ -98,7 +98,7 @@ class WorkerLink:
                     for responder in list(self._in_progress):
                         responder.fail(OutcomeUnknown("the link to the worker has ended"))
                 self._nursery.cancel_scope.cancel()
-        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+        except* trio.BrokenResourceError, trio.ClosedResourceError:
             pass  # the worker died with data in transit; treat it as EOF
         except* frames.FrameError as group:
             log.error("stopping a worker that sent invalid data: %s", group.exceptions[0])

@@ -399,7 +399,7 @@ class Workers:
         async def one(worker: Worker) -> None:
             try:
                 await worker.link.request(Drain(timeout_s))
-            except (OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError):
+            except OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError:
                 pass  # a worker that is gone, or not ready yet, has no sessions
 
         with trio.move_on_after(timeout_s + 1):

@@ -93,7 +93,7 @@ def parse(output: bytes) -> Credentials:
     """Reads a program's output. Raises ValueError, whose text follows "it printed" and never repeats the output."""
     try:
         fields = json.loads(output)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if not isinstance(fields, dict):
         raise ValueError("something other than one JSON object" if output.strip() else "nothing")
@@ -108,5 +108,5 @@ def parse(output: bytes) -> Credentials:
     try:
         expiry = datetime.fromisoformat(expiration.upper().replace("UTC", "Z"))  # botocore writes "UTC"
         return Credentials(values[0], values[1], values[2], expiry.replace(tzinfo=expiry.tzinfo or UTC).timestamp())
-    except (AttributeError, ValueError, OverflowError):
+    except AttributeError, ValueError, OverflowError:
         raise ValueError("an Expiration that is not a time like 2027-03-01T18:00:00Z") from None

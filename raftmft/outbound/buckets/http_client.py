@@ -145,7 +145,7 @@ class HttpClient:
                 if following is end and before_last_piece:
                     before_last_piece()
                 connection.sendall(piece)
-        except (ConnectionError, ssl.SSLEOFError):
+        except ConnectionError, ssl.SSLEOFError:
             return False
         return True
 

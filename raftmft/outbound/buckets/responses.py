@@ -273,7 +273,7 @@ def document_of(body: bytes) -> ElementTree.Element | None:
         text = body.decode().lstrip()  # a slow operation sends spaces to keep its connection alive
         # A document type could define entities that expand without bound. NUL would hide one as UTF-16.
         return None if "<!DOCTYPE" in text or "\0" in text else ElementTree.fromstring(text)
-    except (ValueError, ElementTree.ParseError):
+    except ValueError, ElementTree.ParseError:
         return None
 
 
@@ -292,7 +292,7 @@ def _time_of(text: str) -> int | None:
     try:
         moment = datetime.fromisoformat(text)
         return int(moment.replace(microsecond=0, tzinfo=moment.tzinfo or UTC).timestamp())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 
@@ -306,5 +306,5 @@ def seconds_until(date: str) -> float | None:
     """Returns how far an HTTP date is ahead of this host's clock, or None if it is malformed."""
     try:
         return parsedate_to_datetime(date).timestamp() - time.time()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

@@ -116,7 +116,7 @@ class Trust:
             try:
                 with memory_file(f"{endpoint.client_certificate}\n{endpoint.key}\n".encode()) as path:
                     self.context.load_cert_chain(path, password=lambda: endpoint.passphrase)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 raise RemoteError(
                     ConnectionStep.LOGIN,
                     "the client certificate cannot be loaded; check that its key and passphrase belong to it",

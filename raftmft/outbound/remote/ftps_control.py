@@ -407,7 +407,7 @@ class Control:
         """Returns False if the server closed the data connection first, as some do if they have nothing to send."""
         try:
             self._trust.check_fingerprint(data.shake_hands())
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             return False
         except OSError as error:
             raise self.lost(error, "data connection") from None

@@ -101,7 +101,7 @@ class SftpClientSession:
             concurrent.futures.CancelledError,
         ):
             self.close()
-        except (asyncssh.SFTPBadMessage, ValueError):
+        except asyncssh.SFTPBadMessage, ValueError:
             self.close("the server sent a malformed reply")
         except asyncssh.SFTPError:
             raise
@@ -184,5 +184,5 @@ def _ensure_local_user() -> None:
     """asyncssh needs the local user's name, and a container may have none."""
     try:
         getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         os.environ["USER"] = "raftmft"

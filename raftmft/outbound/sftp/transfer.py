@@ -84,7 +84,7 @@ async def look_up(sftp: asyncssh.SFTPClient, path: bytes, *, strict: bool = Fals
         attributes = await sftp.stat(path)
     except NOT_FOUND:
         return StatResult(absent=True)
-    except (asyncssh.SFTPPermissionDenied, asyncssh.SFTPOpUnsupported):
+    except asyncssh.SFTPPermissionDenied, asyncssh.SFTPOpUnsupported:
         return StatResult()
     except asyncssh.SFTPError as error:
         if strict or isinstance(error, DISCONNECTED):

@@ -148,7 +148,7 @@ class PassivePort:
                 return
             try:
                 connection, peer = self._listener.accept()
-            except (BlockingIOError, ConnectionError):
+            except BlockingIOError, ConnectionError:
                 return
             except OSError as error:  # such as too many open files, which would otherwise make the event loop spin
                 _record(self._settings, self._client, EXHAUSTED, f"port {self.port} cannot accept: {error.strerror}")

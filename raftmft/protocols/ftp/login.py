@@ -78,6 +78,6 @@ def _transport_with(certificate: bytes, *, is_verified: bool) -> FtpTransport:
         parsed = x509.load_der_x509_certificate(certificate)
         names = parsed.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
         known_as = fingerprint if is_verified else id_of(fingerprint, parsed.not_valid_after_utc)
-    except (ValueError, TypeError, KeyError, x509.InvalidVersion):
+    except ValueError, TypeError, KeyError, x509.InvalidVersion:
         return FtpTransport(True, fingerprint if is_verified else "")
     return FtpTransport(True, known_as, composed(str(names[0].value))[:MAX_NAME_CHARS] if len(names) == 1 else "")

@@ -129,5 +129,5 @@ def _time_ms(text: str) -> int:
     try:
         moment = datetime.fromisoformat(text)
         return int((moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise HttpError(400, "expires must be a time like 2027-03-01T18:00:00Z", "invalid") from None

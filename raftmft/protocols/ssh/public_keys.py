@@ -102,7 +102,7 @@ class KeyVerifier:
                 plain = certificate.key
             public = _public(plain)
             public.set_touch_required(True)  # a security key must be touched for each login
-        except (ValueError, asyncssh.KeyImportError):
+        except ValueError, asyncssh.KeyImportError:
             return "a damaged key"
         self._offered = Proven(user, key, answer.credential, answer.needs_code), public
         return ""

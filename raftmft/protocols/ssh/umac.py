@@ -25,7 +25,7 @@ def _load() -> ctypes.PyDLL | None:
         for function in (nettle.nettle_umac128_set_nonce, nettle.nettle_umac128_update, nettle.nettle_umac128_digest):
             function.argtypes = (pointer, size, pointer)
             function.restype = None
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return nettle
 

@@ -117,7 +117,7 @@ class DirectoryStorage:
         """Raises StorageError if the directory is missing, or if an empty mount point has taken its place."""
         try:
             info = os.stat(self._root)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             raise StorageError(f"{self}: the directory does not exist; mount it, or create it if it is new") from None
         if not stat.S_ISDIR(info.st_mode):
             raise StorageError(f"{self} is not a directory; give the directory of a backup target")

@@ -78,7 +78,7 @@ def _status(answer: Any) -> dict[str, Any]:
             "audited": iso(max(0, int(answer["audited_ms"]))) if answer["audited_ms"] else None,
             "problem": clipped(str(answer["problem"]), MAX_PROBLEM_CHARS),
         }
-    except (KeyError, TypeError, ValueError, OverflowError):
+    except KeyError, TypeError, ValueError, OverflowError:
         return {
             "state": "silent",
             **dict.fromkeys(_NUMBERS, 0),

@@ -92,7 +92,7 @@ def _progress(answer: Any) -> dict[str, Any]:
             "last": _round(answer["last"]),
             "log": {name: int(answer["log"][name]) for name in LOG} if answer.get("log") else None,
         }
-    except (KeyError, TypeError, ValueError, OverflowError):
+    except KeyError, TypeError, ValueError, OverflowError:
         return {"state": SILENT, "done_bytes": 0, "all_bytes": 0, "missing": 0, "now": None, "last": None, "log": None}
 
 

@@ -87,7 +87,7 @@ def _report(answer: Any) -> dict[str, Any]:
                 for task in answer[:MAX_TASKS]
             ],
         }
-    except (KeyError, TypeError, ValueError, OverflowError):
+    except KeyError, TypeError, ValueError, OverflowError:
         return {"problem": "its reply is malformed", "tasks": []}
 
 

@@ -130,7 +130,7 @@ def _is_ipv4_member(data_dir: Path) -> bool:
     """A container in its host's network may start before DHCP has answered, which must not open its ports for IPv6."""
     try:
         return DataDir(data_dir).seed.exists() and load(data_dir).listen == families.ANY_IPV4
-    except (ConfigError, OSError):
+    except ConfigError, OSError:
         return False
 
 

@@ -47,7 +47,7 @@ class ScaledSet:
             return Observed(Pods(self._name, 0), None, "", False)
         try:
             return _observed(self._name, found)
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             raise RaftmftError(
                 f"the annotation {ANNOTATION} of the StatefulSet {self._name} is not valid; correct the "
                 "values under autoscaling and run helm upgrade"

@@ -38,7 +38,7 @@ def of_unit() -> list[Finding]:
         if not program or re.search(r"(?m)^SELinuxContext=.", unit):
             return []
         label = selinux.type_in(os.getxattr(program[1], "security.selinux").decode())
-    except (OSError, ValueError, subprocess.TimeoutExpired):
+    except OSError, ValueError, subprocess.TimeoutExpired:
         return []
     if label in ENTRY_TYPES or label.endswith("_exec_t"):
         return []

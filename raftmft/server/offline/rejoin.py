@@ -142,7 +142,7 @@ def read_record(data_dir: DataDir) -> RejoinRecord | None:
             return None
     except FileNotFoundError:
         return None
-    except (struct.error, FrameError, ValueError, TypeError):
+    except struct.error, FrameError, ValueError, TypeError:
         pass
     log.warning(
         "%s is damaged; it will be rewritten", data_dir.rejoin_record, extra=fields(file=data_dir.rejoin_record)
@@ -223,7 +223,7 @@ def _mark_as_clone(data_dir: DataDir) -> None:
 def _proof_keys(data_dir: DataDir, token: JoinToken) -> list[bytes]:
     try:
         return [joining.proof_key(key.key, token.hash) for key in KeyRing.load(data_dir.cluster_key).keys()]
-    except (RaftmftError, OSError):
+    except RaftmftError, OSError:
         return []
 
 

@@ -148,7 +148,7 @@ def _by_path(view: ConfigView, text: str) -> tuple[Iterable[Hit], bool]:
         tree, tree_view, names = view.fs.browser.locate(above or last)
         directory = view.fs.namespace.find(tree_view, names)
         wanted = bytes_of(last)
-    except (Refuse, ValueError):
+    except Refuse, ValueError:
         hits, skips = _by_name(view, text.rstrip("/").rpartition("/")[2])
         return (hit for hit in hits if text.rstrip("/").casefold() in hit.name.casefold()), skips
     if directory.kind != DIRECTORY:

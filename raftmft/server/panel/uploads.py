@@ -112,7 +112,7 @@ def _read(body: dict[str, Any]) -> Findings:
     try:
         name = one_line(clipped(str(body["file"]["name"]), 100))
         data = base64.b64decode(body["file"]["data"], validate=True)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise BadRequest("file must have a name, and data in base64") from None
     read_upload(found, name, data, encoding=body.get("encoding"), with_passwords=not body.get("no_passwords"))
     return found

@@ -79,7 +79,7 @@ async def besiege(port: int, address: str, number: int) -> None:
                 pass
         finally:
             writer.close()
-    except (OSError, EOFError, asyncssh.Error):
+    except OSError, EOFError, asyncssh.Error:
         pass
 
 

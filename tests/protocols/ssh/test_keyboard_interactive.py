@@ -42,7 +42,7 @@ def connect(node: FakeNode, person: Person, **options: Any) -> bool:
     async def main() -> bool:
         try:
             connection = await node.connect(client_factory=lambda: person, **{"client_keys": None, **options})
-        except (asyncssh.PermissionDenied, asyncssh.DisconnectError):
+        except asyncssh.PermissionDenied, asyncssh.DisconnectError:
             return False
         connection.close()
         return True

@@ -93,7 +93,7 @@ class Host:
             try:
                 if Path(f"/proc/{child}/comm").read_text() == "systemd\n":
                     return int(child)
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue
         return None
 

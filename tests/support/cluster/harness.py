@@ -126,7 +126,7 @@ class Cluster:
         """The node's process id, or `otherwise` when it does not run."""
         try:
             return self.pid(name)
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return otherwise
 
     def kill(self, *names: str) -> None:
@@ -346,7 +346,7 @@ def _alive(pid: int) -> bool:
             Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
             or len(os.listdir(f"/proc/{pid}/task")) > 1
         )
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

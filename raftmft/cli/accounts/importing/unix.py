@@ -191,7 +191,7 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
         return
     try:
         is_file = stat.S_ISREG(path.stat().st_mode)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     except OSError as error:
         raise ValueError(f"{path} cannot be read: {error.strerror}; make the copy readable") from None

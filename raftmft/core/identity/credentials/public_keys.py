@@ -47,7 +47,7 @@ def parse_key(line: str) -> tuple[str, str]:
     text = words[1]
     try:
         blob = base64.b64decode(text.encode("ascii"), validate=True)
-    except (binascii.Error, UnicodeEncodeError):
+    except binascii.Error, UnicodeEncodeError:
         raise Refuse(Code.INVALID, "the key's base64 is damaged; copy the whole line") from None
     problem = blob_problem(kind, blob)
     if problem is not None:

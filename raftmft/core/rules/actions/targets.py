@@ -42,7 +42,7 @@ class Targets:
         self._namespace.profiles.catalog.require(kind, called)
         try:
             check_path(path := tuple(bytes_of(name) for name in rest.split("/")))
-        except (ValueError, Refuse):
+        except ValueError, Refuse:
             raise Refuse(Code.INVALID, f"no file can be called {clipped(target)}") from None
         if kind == USER and path[:1] == STORAGE:
             self._namespace.profiles.check_not_private(f"/{called}{path_text(STORAGE)}")

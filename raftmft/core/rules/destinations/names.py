@@ -46,7 +46,7 @@ def target_of(line: str, sealed: str) -> ActionTarget:
         kind, *words = shlex.split(line)
         given = dict(word.split("=", 1) for word in words)
         name = _name(kind, given).encode(errors="replace").decode()
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         return ActionTarget()
     access = [given.get(option, "").strip() for option in ("host_key", "ssh_rsa", "ca", "tls", "mechanism")]
     access.append(sealed if given.get("proxy") else "")

@@ -134,7 +134,7 @@ def _read(text: str) -> tuple[str, list[str]]:
             moment_ms(expires)
             return f"{fingerprints_of(fingerprint)}@{expires}", []
         first, *rest = map(describe, certificate_lists.parse(text))
-    except (ValueError, Refuse):
+    except ValueError, Refuse:
         raise ValueError(
             "give a certificate in PEM format, or the whole id from the refused login, like "
             "SHA256:HEX@TIME; see raftmft user refusals"

@@ -127,7 +127,7 @@ def value_of(column: Column, cell: str, now: datetime) -> Any:
         return _value(column, " ".join(cell.split()), now)
     except Ambiguous:
         raise
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise ValueError(f"write {_EXAMPLES[column.field]}") from None
 
 

@@ -286,7 +286,7 @@ class Copier:
                 chunk_id = queue.pop()
                 try:
                     await self._fetcher.fetch(chunk_id)
-                except (RaftmftError, OSError):
+                except RaftmftError, OSError:
                     rest.append(chunk_id)
 
         for start in range(0, len(ids), MAX_ASKED):

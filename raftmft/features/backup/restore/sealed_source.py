@@ -23,7 +23,7 @@ def decode(data: bytes) -> tuple[StorageLocation, bytes]:
     try:
         url, options, secrets, keys = unpack(data, MAX_SEALED_BYTES)
         return StorageLocation(url, dict(options), dict(secrets)), keys
-    except (FrameError, TypeError, ValueError):
+    except FrameError, TypeError, ValueError:
         raise CorruptFile(
             "the stored source of the restore is malformed; give another with raftmft backup "
             "retry-restore --from TARGET"

@@ -82,7 +82,7 @@ def check(options: Options) -> None:
     if _quote_for(options["type"]) is _in_json:
         try:
             json.loads(body(options, _SAMPLE))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise Invalid(
                 'template is not JSON; put text in quotes, like {"file": "{{name}}"}, or set another type=', "template"
             ) from None

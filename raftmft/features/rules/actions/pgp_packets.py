@@ -318,7 +318,7 @@ async def _decompressed(body: Reader, max_bytes: Callable[[], int]) -> Reader:
                 data = decompressor.unconsumed_tail or await body.read()
             try:
                 piece = await trio.to_thread.run_sync(partial(decompressor.decompress, data, BLOCK_BYTES))
-            except (OSError, zlib.error):
+            except OSError, zlib.error:
                 raise MalformedMessage from None
             expanded_bytes += len(piece)
             if expanded_bytes > max_bytes():

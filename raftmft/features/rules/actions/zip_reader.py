@@ -147,7 +147,7 @@ class ZipReader:
                             if entry.method == _STORED
                             else await trio.to_thread.run_sync(inflater.decompress, data, CHUNK_SIZE)
                         )
-                    except (zlib.error, ValueError):
+                    except zlib.error, ValueError:
                         raise _damaged(f"{entry.shown} cannot be decompressed") from None
                     size = size + len(piece)
                     crc = zlib.crc32(piece, crc)

@@ -88,7 +88,7 @@ def _check_unzip(options: Options) -> None:
         raise Invalid(f"entries must be a number from 1 to {MAX_ENTRIES}", "entries")
     try:
         is_usable = b"a/.".decode(options["encoding"]) == "a/."
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         is_usable = False
     if not is_usable:
         raise Invalid("encoding must be a code page like cp437, cp850, cp866, cp932 or gbk", "encoding")

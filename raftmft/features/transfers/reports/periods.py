@@ -52,7 +52,7 @@ def zone_of(name: str) -> ZoneInfo:
     """Returns a time zone. Raises ValueError."""
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError(f"'{clipped(name, 64)}' is not a time zone; give a name like Europe/Berlin or UTC") from None
 
 

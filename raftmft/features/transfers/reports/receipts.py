@@ -142,7 +142,7 @@ def verified(data: bytes, public: str) -> Receipt:
         key.verify(bytes.fromhex(receipt["signature"]), _statement(receipt))
     except InvalidSignature:
         raise RaftmftError("the data of this receipt was modified after it was signed; do not rely on it") from None
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         raise RaftmftError(_NOT_A_RECEIPT) from None
     signing.verified(receipt, public)
     if page is not None and _page_hash(page) != receipt["page_sha256"]:
@@ -312,7 +312,7 @@ def _text(data: bytes) -> str:
 def _document(text: str) -> dict[str, Any]:
     try:
         document = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return document if isinstance(document, dict) else {}
 

@@ -197,7 +197,7 @@ class Directories:
     def _opened(self, name: str, sealed: str) -> bytes:
         try:
             return self._vault.open(sealed_as(name), base64.b64decode(sealed))
-        except (SealBroken, ValueError):
+        except SealBroken, ValueError:
             self.on_result(name, DirectoryHealth(is_failing=True, is_down=True))
             raise NotApplied(
                 f"the bind password {'cannot be decrypted' if sealed else 'is missing'}; set it with "

@@ -111,7 +111,7 @@ def _server(url: str) -> str:
 def _certificates(pem: str) -> str:
     try:
         found = x509.load_pem_x509_certificates(tls.certificates_in(pem).encode())
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise ValueError("give a certificate in PEM format, starting with -----BEGIN CERTIFICATE-----") from None
     return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in found)
 
@@ -128,7 +128,7 @@ def _filter(text: str, places: tuple[str, ...]) -> str:
         if text.count("(") != text.count(")"):
             raise ValueError
         parse_filter(text, None, False, False, None, False)
-    except (LDAPException, ValueError, AttributeError):
+    except LDAPException, ValueError, AttributeError:
         raise ValueError(f"'{clipped(text, 64)}' is not an LDAP filter like (objectClass=person)") from None
     return text
 
@@ -187,7 +187,7 @@ def _fields_in(pairs: list[str]) -> Fields:
             if not equals or name in fields:
                 raise ValueError
             fields[name] = json.loads(text) if name in ("groups", "grants") and text.startswith("[") else text
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise ValueError(f"give each field once, as FIELD=VALUE, not '{clipped(pair, 64)}'") from None
     return fields
 

@@ -154,7 +154,7 @@ class HttpConnection:
         self.idle_since = time.monotonic()  # as for any refused body, a drain does not wait for it
         try:
             await request.skip_body()
-        except (BodyCut, DiscardLimit):
+        except BodyCut, DiscardLimit:
             request.abandon_body()
 
     async def _run_handler(self, request: HttpRequest) -> HttpError | None:

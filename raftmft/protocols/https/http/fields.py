@@ -47,7 +47,7 @@ def read_record(record: type[Record], body: bytes) -> Record:
     """Returns the dataclass that a JSON body describes. An empty body is an empty object. Raises HttpError."""
     try:
         given = json.loads(body or b"{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         given = None
     if not isinstance(given, dict):
         raise HttpError(400, "the body must be a JSON object", "invalid")

@@ -139,7 +139,7 @@ async def _matching(files: FileSession, directories: list[bytes], pattern: str, 
                     size += len(directory) + len(name) + 1
                     if size > MAX_EXPANDED_BYTES:
                         raise TooManyPaths
-        except (Refused, FileError, BadPath):
+        except Refused, FileError, BadPath:
             continue  # not a readable directory, so nothing in it matches
         found += [directory + name + slash for name in sorted(names)]
     return found
@@ -148,7 +148,7 @@ async def _matching(files: FileSession, directories: list[bytes], pattern: str, 
 async def _is_there(files: FileSession, path: bytes) -> bool:
     try:
         await files.stat(path)
-    except (Refused, FileError, BadPath):
+    except Refused, FileError, BadPath:
         return False
     return True
 

@@ -112,7 +112,7 @@ class Scp:
         try:
             await (self._send() if self._command.sends else self._receive())
             is_done = not self._errors
-        except (StreamClosed, FatalError):
+        except StreamClosed, FatalError:
             pass
         except Exception:
             log.exception("an scp command failed", extra=fields(**self._files.user.about))

@@ -259,7 +259,7 @@ def parse(body: memoryview) -> Request:
         raise PacketError(f"a packet of {len(body)} bytes is too short for a request") from None
     try:
         return _parse(kind, number, body)
-    except (struct.error, Truncated):
+    except struct.error, Truncated:
         return Malformed(number)
 
 
