@@ -9,13 +9,11 @@ from dataclasses import MISSING, Field, FrozenInstanceError, dataclass, field, f
 from functools import cache
 from operator import attrgetter
 from types import CodeType, FunctionType
-from typing import Any, NoReturn, TypeVar, dataclass_transform
-
-_T = TypeVar("_T")
+from typing import Any, NoReturn, dataclass_transform
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def immutable(cls: type[_T]) -> type[_T]:
+def immutable[T](cls: type[T]) -> type[T]:
     """Works like `dataclass(frozen=True, slots=True)`, for a class whose constructor only stores its arguments.
 
     Raises TypeError for a class that needs `dataclass`, such as one with a `default_factory` or `__post_init__`.
@@ -30,7 +28,7 @@ def immutable(cls: type[_T]) -> type[_T]:
 
 
 @dataclass_transform(field_specifiers=(field,))
-def unchanging(cls: type[_T]) -> type[_T]:
+def unchanging[T](cls: type[T]) -> type[T]:
     """Like `immutable`, but nothing prevents a change, which halves the cost of an instance. `field` is allowed."""
     has_field_options = any(isinstance(value, Field) for value in vars(cls).values())
     kind: Any = _define(cls, has_generated_init=has_field_options)

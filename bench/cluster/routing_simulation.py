@@ -105,7 +105,7 @@ class _Cluster:
         self.case = case
         self.network = Network(len(case.weights), case.loss, seed)
         names = self.network.names
-        self.members = list(map(Member, names, case.weights))
+        self.members = list(map(Member, names, case.weights, strict=True))
         self.last = names[-1]
         self.sessions = Counter[str]()
         self.relays = Counter[str]()

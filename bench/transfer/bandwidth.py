@@ -149,7 +149,7 @@ def measure(cluster: Cluster, scope: str, case: str, way: str, rate: int, second
         return round(100 * (last[1] - first[1]) / (last[0] - first[0]) / rate, 1)
 
     mean = percent(samples[0], samples[-1])
-    windows = list(map(percent, samples, samples[WINDOW_SAMPLES:]))
+    windows = list(map(percent, samples, samples[WINDOW_SAMPLES:], strict=False))
     return {
         "limit": scope,
         "case": case,

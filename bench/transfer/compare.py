@@ -202,7 +202,7 @@ class Rounds:
 
     def _ratios(self, what: str, side: str) -> dict[str, Ratio]:
         ours, theirs = (zip(*self._figures[what][one], strict=True) for one in ("ours", side))
-        ratios = zip(Figure._fields, map(paired_ratio, ours, theirs), strict=True)
+        ratios = zip(Figure._fields, map(paired_ratio, ours, theirs, strict=True), strict=True)
         return {column: ratio for column, ratio in ratios if ratio}
 
     def _is_precise(self, what: str) -> bool:

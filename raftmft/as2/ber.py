@@ -10,14 +10,13 @@ a piece of content. A length in the input never causes an allocation.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple
 
 from raftmft.as2.errors import As2Error, LimitExceeded, Malformed, Modifier
 
-T = TypeVar("T")
-Buffer: TypeAlias = bytes | memoryview
-Reading: TypeAlias = Generator[None, None, T]
-Content: TypeAlias = Iterator[Buffer | None]
+type Buffer = bytes | memoryview
+type Reading[T] = Generator[None, None, T]
+type Content = Iterator[Buffer | None]
 
 INTEGER = 0x02
 OCTETS = 0x04

@@ -14,7 +14,7 @@ touching it cancels the deletion, because the caller may then rely on it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import trio
 from blake3 import blake3
@@ -31,7 +31,6 @@ LOOKUPS_PER_STEP = 128
 MAX_SYNCED = 4096
 """The number of segments whose durable offset is remembered. Any other is synced again when that is requested."""
 
-T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
 WhenDurable = Callable[[str], None]
 """Called with "" once the chunk is durable, or with a one-line reason why it will not become durable."""
@@ -299,7 +298,7 @@ class LocalChunks:
         return self._storage.append(chunk_id, data)
 
 
-async def look_up(find_many: Callable[[Sequence[bytes]], Sequence[T]], ids: Sequence[bytes]) -> list[T]:
+async def look_up[T](find_many: Callable[[Sequence[bytes]], Sequence[T]], ids: Sequence[bytes]) -> list[T]:
     """Returns the result of `find_many`, which it calls for slices of the ids. Yields to the event loop in between."""
     found = list(find_many(ids[:LOOKUPS_PER_STEP]))
     for start in range(LOOKUPS_PER_STEP, len(ids), LOOKUPS_PER_STEP):
@@ -313,7 +312,7 @@ async def is_intact(chunk_id: bytes, data: Buffer) -> bool:
     return await _run_by_size(_matches, chunk_id, data)
 
 
-async def _run_by_size(work: Callable[[bytes, Buffer], T], chunk_id: bytes, data: Buffer) -> T:
+async def _run_by_size[T](work: Callable[[bytes, Buffer], T], chunk_id: bytes, data: Buffer) -> T:
     """Calls `work` on the event loop for a small chunk, and in a thread for a large one."""
     if len(data) <= INLINE_BYTES:
         return work(chunk_id, data)

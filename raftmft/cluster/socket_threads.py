@@ -12,7 +12,6 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 import trio
 
@@ -20,7 +19,6 @@ TURN_S = 0.02
 MAX_THREADS = 16
 """Limits the turns in progress over all sockets. They do not count against trio's default limit, which syncs use."""
 
-T = TypeVar("T")
 Wait = Callable[[int], bool]
 """Waits for a `select.poll` event of the socket. Returns False if the turn has ended."""
 
@@ -36,7 +34,7 @@ class SocketThreads:
         self._turns = 0
         self._is_closed = False
 
-    async def turn(self, work: Callable[[Wait], T]) -> T:
+    async def turn[T](self, work: Callable[[Wait], T]) -> T:
         """Calls `work` in a thread and returns its result. Once the thread has started, cancellation waits for it."""
         limiter = _limiter.get()
         if limiter is None:
@@ -59,7 +57,7 @@ class SocketThreads:
             with suppress(OSError):  # the peer may have ended it already
                 self._sock.shutdown(socket.SHUT_RDWR)
 
-    def _run(self, work: Callable[[Wait], T]) -> T:
+    def _run[T](self, work: Callable[[Wait], T]) -> T:
         deadline = time.monotonic() + self.turn_s
         poll = select.poll()
 

@@ -10,13 +10,10 @@ The unit of work is the lookup of one chunk id.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import TypeVar
 
 import trio
 
 from raftmft.core.manifest import ID_SIZE, Manifest, distinct_ids
-
-T = TypeVar("T")
 
 SLICE = 256
 """The most work between two yields, unless a single item costs more."""
@@ -44,7 +41,7 @@ class Walk:
         self._pause = pause
         self._work = 0
 
-    def over(self, items: Iterable[T], cost: int = 1) -> AsyncIterator[T]:
+    def over[T](self, items: Iterable[T], cost: int = 1) -> AsyncIterator[T]:
         """Iterates over items, each of which causes `cost` units of work."""
         return _Loop(self, items, lambda _: cost)
 
@@ -70,7 +67,7 @@ class Walk:
             raise WalkObsolete
 
 
-class _Loop(AsyncIterator[T]):
+class _Loop[T](AsyncIterator[T]):
     """Unlike an asynchronous generator, this need not be closed when a loop ends early."""
 
     def __init__(self, walk: Walk, items: Iterable[T], cost: Callable[[T], int]) -> None:

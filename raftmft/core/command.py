@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
 from enum import Enum, auto
-from typing import Any, ClassVar, Generic, Protocol, TypeVar, dataclass_transform, overload
+from typing import Any, ClassVar, Protocol, dataclass_transform, overload
 
 from raftmft.immutable import immutable
 
@@ -84,18 +84,13 @@ class Command:
     in_plan: ClassVar[InPlan] = InPlan.NEVER
 
 
-_C = TypeVar("_C", bound=Command)
-V = TypeVar("V", bound=Mapping[str, object], covariant=True)
-"""The type of an outcome's value."""
-
-
-class TypedCommand(Command, Generic[V]):
+class TypedCommand[V: Mapping[str, object]](Command):
     """The base class of a command that declares the type of its outcome's value."""
 
     __slots__ = ()
 
 
-TypedHandler = Callable[[Any], V]
+type TypedHandler[V] = Callable[[Any], V]
 """Applies one command and returns the value of its outcome, or raises Refuse."""
 Handler = TypedHandler[dict[str, Any]]
 Handlers = dict[type[Command], TypedHandler[Any]]
@@ -106,23 +101,23 @@ class TypedHandlers(Protocol):
 
     # The overlap is harmless, because a typed value is a dict at run time.
     @overload
-    def __getitem__(self, kind: type[TypedCommand[V]], /) -> TypedHandler[V]: ...  # type: ignore[overload-overlap]
+    def __getitem__[V: Mapping[str, object]](self, kind: type[TypedCommand[V]], /) -> TypedHandler[V]: ...  # type: ignore[overload-overlap]
 
     @overload
     def __getitem__(self, kind: type[Command], /) -> Handler: ...
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def command(
+def command[C: Command](
     wire_number: int, feature_level: int, frees: Frees = Frees.OFTEN, *, in_plan: InPlan = InPlan.NEVER
-) -> Callable[[type[_C]], type[_C]]:
+) -> Callable[[type[C]], type[C]]:
     """Declares a command, as a frozen dataclass with slots.
 
     `wire_number` identifies the command in the log and in peer messages. It is never changed or reused, and a command
     with different fields needs a new number. The command is refused while the cluster is below `feature_level`.
     """
 
-    def declare(cls: type[_C]) -> type[_C]:
+    def declare(cls: type[C]) -> type[C]:
         declared = immutable(cls)
         declared.wire_number = wire_number
         declared.feature_level = feature_level

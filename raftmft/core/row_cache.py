@@ -12,7 +12,7 @@ affects a result. A reader may use `activate_for` instead, and must then call `f
 from __future__ import annotations
 
 import sqlite3
-from typing import Any, TypeVar
+from typing import Any
 
 MAX_ROWS = 8192
 """The size of each dictionary. A full one is emptied."""
@@ -54,8 +54,6 @@ _TRIGGERS = [
     *((table, "INSERT", "1", f"recount('{table}', 1)") for table in USUALLY_EMPTY),
     *((table, "DELETE", "1", f"recount('{table}', 0)") for table in USUALLY_EMPTY),
 ]
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 
 class _Occupancy(dict[str, bool]):
@@ -92,7 +90,7 @@ class RowCache:
         self.locations: dict[int, tuple[int, bytes]] = {}
         """The (parent, name) of a directory."""
 
-    def keep(self, rows: dict[_K, _V], key: _K, row: _V) -> None:
+    def keep[K, V](self, rows: dict[K, V], key: K, row: V) -> None:
         """Adds a row that was just read to one of the dictionaries."""
         if self.is_active:
             if len(rows) >= MAX_ROWS:

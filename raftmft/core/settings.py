@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from functools import cached_property
-from typing import TypeVar
 
 from raftmft.core.levels import BASELINE, LEVEL, RELEASE_0_4
 from raftmft.core.members.commands import Bootstrap
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
-T = TypeVar("T", str, int, bytes)
 MAX_REPLICAS = 16
 CURRENT = "current"
 """The state of the host keys that currently identify the servers (identity/credentials/host_keys.py)."""
@@ -24,7 +22,7 @@ class ClusterSettings:
     def __init__(self, state: State) -> None:
         self._state = state
 
-    def get(self, key: str, default: T) -> T:
+    def get[T: (str, int, bytes)](self, key: str, default: T) -> T:
         """Returns the value of a setting, which has the same type as `default`, or `default` if it is not set."""
         row = self._state.db.execute("SELECT value FROM settings WHERE key = ?", (key,)).fetchone()
         return default if row is None else row[0]

@@ -7,7 +7,7 @@ without a running node, for the configuration document, the previews and the ref
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, ClassVar, NamedTuple, Protocol, cast
 
 import trio
 
@@ -56,7 +56,6 @@ from raftmft.node.services.staged_uploads import StagedUploads
 from raftmft.node.workers.workers import Workers
 from raftmft.raft.driver import RaftDriver
 
-F = TypeVar("F", bound="Feature")
 Lookup = Callable[[str, str], Fields | None]
 """Returns the fields of a user, group or folder by its kind and name, or None if it does not exist."""
 
@@ -243,7 +242,7 @@ class FeatureSet:
         self.kinds = kinds
         self._created: dict[type[Feature], Feature] = {}
 
-    def get(self, kind: type[F]) -> F:
+    def get[F: Feature](self, kind: type[F]) -> F:
         """Returns one feature."""
         if kind not in self._created:
             self._created[kind] = kind(self._node)

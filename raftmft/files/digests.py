@@ -107,7 +107,7 @@ class DigestService:
             self._link.notify(DigestComputed(session, source.file, source.version, name, digests.hex()))
         return name, digests
 
-    async def _pieces(self, source: Source, start: int, end: int) -> AsyncGenerator[memoryview, None]:
+    async def _pieces(self, source: Source, start: int, end: int) -> AsyncGenerator[memoryview]:
         # A separate reader leaves the handle's cache and read-ahead undisturbed, and works after the handle is closed.
         content = Content(self._reader, source.content.manifest) if isinstance(source, ReadFile) else None
         try:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raftmft.core.fs import downloads
 from raftmft.core.fs.commands import UploadTarget
@@ -284,7 +284,6 @@ class DirectoryHandle:
 
 OrdinaryHandle = ReadFile | WriteHandle | DirectoryHandle
 Handle = OrdinaryHandle | InlineHandle
-_H = TypeVar("_H", bound=Handle)
 
 
 def check_readable(handle: Handle) -> None:
@@ -338,7 +337,7 @@ class OpenHandles:
         if self._budget.handles >= MAX_HANDLES or not self._budget.has_handle():
             raise Refused(Code.LIMIT, "too many open handles; close some first")
 
-    def add(self, handle: _H) -> _H:
+    def add[H: Handle](self, handle: H) -> H:
         """Records a new handle and returns it."""
         self._open[handle] = None
         self._budget.handles += 1

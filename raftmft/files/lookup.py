@@ -14,7 +14,7 @@ from raftmft.files import operation_ids
 from raftmft.files.attrs import DiskSpace, FileAttrs, attrs_of
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.handles import DirectoryHandle
-from raftmft.files.node_link import NodeLink, Reply
+from raftmft.files.node_link import NodeLink
 from raftmft.files.overlap import request_in_turn
 from raftmft.files.paths import BadPath, Path, parse_path
 from raftmft.files.user_session import UserSession
@@ -47,7 +47,7 @@ class Lookup:
         self._link = link
         self._session = session
 
-    async def ask(self, request: WorkerRequest[Reply]) -> Reply:
+    async def ask[Reply](self, request: WorkerRequest[Reply]) -> Reply:
         """Returns the node's reply to a request that is sent for the client operation being served."""
         if self._session.overlapping.used:
             return await request_in_turn(self._link, request, operation_ids.present())

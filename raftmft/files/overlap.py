@@ -19,7 +19,7 @@ from raftmft.core.fs.commands import UploadTarget
 from raftmft.core.outcome import OUT_OF_ORDER
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.errors import Refused, SessionOver
-from raftmft.files.node_link import NodeLink, Reply
+from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import Path
 from raftmft.wire.worker import names, uploads
 from raftmft.wire.worker.message import WorkerRequest
@@ -114,7 +114,7 @@ def current_turn() -> Turn | None:
     return turn if turn is not None and turn.task is asyncio.current_task() else None
 
 
-async def request_in_turn(link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
+async def request_in_turn[Reply](link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
     """Like `link.request`, and keeps the order of the running operation if it overlaps others."""
     turn = current_turn()
     return await (link.request(message, operation_id) if turn is None else turn.request(link, message, operation_id))
@@ -270,7 +270,7 @@ class Turn:
         await _until_ended(conflicts)
         return not conflicts
 
-    async def request(self, link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
+    async def request[Reply](self, link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
         """Sends a request when the earlier operations allow it, and returns its reply. Raises like the link."""
         try:
             if type(message) in _CHANGES:
@@ -287,7 +287,7 @@ class Turn:
                 self._overlap.expire()
             raise
 
-    async def _change(self, link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
+    async def _change[Reply](self, link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
         is_locked = type(message) in _LOCKED
         if is_locked and not self._is_next():
             self.is_displaced = True
@@ -337,7 +337,7 @@ async def _until_ended(turns: list[Turn]) -> None:
             await turn._ended.wait()
 
 
-def _send_unawaited(link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> None:
+def _send_unawaited[Reply](link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> None:
     async def send() -> None:
         with suppress(RaftmftError):
             await link.request(message, operation_id)

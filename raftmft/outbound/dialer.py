@@ -16,13 +16,11 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raftmft.outbound.network import TransientError, reason_of
 from raftmft.outbound.proxy import MAX_HANDSHAKE_S, Proxy, ProxyError, parse
 from raftmft.text.addresses import address_text
-
-S = TypeVar("S", bound=socket.socket)
 
 MAX_ADDRESSES = 8
 LIMITS_S = (3.0, 10.0)
@@ -76,7 +74,7 @@ def attempts(addresses: Sequence[str], limits_s: tuple[float, float] = LIMITS_S)
     return [*((address, limits_s[0]) for address in others), (last, limits_s[1])]
 
 
-def new_socket(address: str, kind: type[S]) -> S:
+def new_socket[S: socket.socket](address: str, kind: type[S]) -> S:
     """Returns an unconnected socket for an IP address. Raises OSError."""
     with ExitStack() as on_failure:
         on_failure.enter_context(sock := kind(socket.AF_INET6 if ":" in address else socket.AF_INET))

@@ -5,12 +5,10 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator
 from time import monotonic, sleep
-from typing import TypeVar
 
 from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.text.display import clipped, counted
 
-T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
 Pace = Callable[[int], None]
 """Is called with the size of each piece that is sent or received, and may sleep."""
@@ -53,7 +51,7 @@ class Retrier:
         self._failure = failure
         self.has_answered = False
 
-    def run(self, action: str, attempt: Callable[[], T]) -> T:
+    def run[T](self, action: str, attempt: Callable[[], T]) -> T:
         """Returns the first successful result. `action` is like "read config"."""
         failures = 0
         deadline_s = float("inf")

@@ -20,7 +20,7 @@ from raftmft.text.addresses import address_of, address_text
 from raftmft.text.encodings import line_of, text_of_bytes
 
 MAX_PASSWORD_FILE_BYTES = 4096
-Handshake = Generator[tuple[bytes, int], bytes, None]
+Handshake = Generator[tuple[bytes, int], bytes]
 MAX_HANDSHAKE_S = 20.0
 MAX_REPLY_BYTES = 32 << 10
 MAX_SOCKS_FIELD_BYTES = 255

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from raftmft.core.identity.commands import FtpTransport
 from raftmft.files.session import FileSession
@@ -13,8 +13,6 @@ from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import WorkerBudget
 from raftmft.wire.worker.logins import Proof, Verdict
 from raftmft.wire.worker.message import WorkerRequest
-
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,10 +100,10 @@ class Host(Protocol):
     def file_session(self, session: UserSession) -> FileSession:
         """Returns the file operations for a new channel."""
 
-    async def ask(self, message: WorkerRequest[_Result]) -> _Result:
+    async def ask[Result](self, message: WorkerRequest[Result]) -> Result:
         """Returns the node's reply to a request that does not concern files. Raises RaftmftError."""
 
-    def spawn(self, work: Coroutine[object, object, _Result]) -> asyncio.Task[_Result]:
+    def spawn[Result](self, work: Coroutine[object, object, Result]) -> asyncio.Task[Result]:
         """Runs work in a task that is independent of the caller."""
 
 

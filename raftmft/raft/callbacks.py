@@ -9,14 +9,13 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 
 from raftmft.errors import RaftmftError
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 
 
 class Callbacks:
@@ -43,7 +42,7 @@ class Callbacks:
             self.is_running = False
 
 
-class AwaitedResult(Generic[T]):
+class AwaitedResult[T]:
     """Lets one task wait for the result that is passed to `set`, which serves as a callback."""
 
     __slots__ = ("_result", "_task")

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import trio
 
@@ -30,7 +30,6 @@ from raftmft.raft.state_file import StateFile
 from raftmft.wakeups import repeat
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 
 LOOK_EVERY_S = 0.25
 PATIENCE_S = 0.01
@@ -300,7 +299,7 @@ class Checkpointer:
             self._cursor += count
             await self._step(partial(self._file.scrub, blocks))
 
-    async def _step(self, work: Callable[[], T]) -> T:
+    async def _step[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in a thread, which cancellation waits for. Raises Postponed or StateFailed."""
         if self._failure is None:
             try:

@@ -20,7 +20,6 @@ import math
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -45,7 +44,6 @@ from raftmft.wire.commands import encode_envelope
 from raftmft.wire.frames import FrameError
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 
 HAND_OVER_RETRY_S = 0.1
 """A leadership transfer that has had no effect after this time is repeated, possibly to another follower."""
@@ -195,7 +193,7 @@ class RaftDriver:
         """Whether the driver is stopping after a fatal error. Writes still in progress are never acknowledged."""
         return self._fatal is not None
 
-    def alter(self, step: Callable[[Replica], T]) -> T | None:
+    def alter[T](self, step: Callable[[Replica], T]) -> T | None:
         """Returns `step(replica)`, which may run during a sync. If it raises, returns None and stops the node."""
         result: list[T] = []
         self._guard(lambda: result.append(step(self._replica)))
@@ -286,7 +284,7 @@ class RaftDriver:
         if proposal is not None:
             self._replica.table.withdraw(proposal)
 
-    def _refuse(self, done: Callable[[T], None], result: T) -> None:
+    def _refuse[T](self, done: Callable[[T], None], result: T) -> None:
         self._callbacks.due.append((done, result))
         self._callbacks.run()
 

@@ -8,7 +8,6 @@ import tempfile
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from raftmft.core.sqlite_errors import Cause, cause_of, describe
 from raftmft.repository import packs
@@ -20,7 +19,6 @@ from raftmft.repository.parallel import in_parallel
 from raftmft.repository.records import RETIRED, Records
 from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable, Storage
 
-T = TypeVar("T")
 TRAILERS_PER_STEP = 32
 _NOT_FIXED_BY_REBUILDING = (Cause.STATEMENT, Cause.FULL, Cause.LOCK, Cause.MEMORY)
 
@@ -44,7 +42,7 @@ class Catalog:
         self.refusal: ObjectUnreadable | None = None
         """Is set if the last refresh could not read a trailer, so that it is unknown which blobs that pack has."""
 
-    def use(self, action: Callable[[Cache], T], *, needs_listing: bool = True) -> T:
+    def use[T](self, action: Callable[[Cache], T], *, needs_listing: bool = True) -> T:
         """Runs `action` with exclusive use of the cache, after a first refresh if it needs one.
 
         If the cache is damaged, it is rebuilt and `action` runs again. Raises RepositoryError and StorageError.

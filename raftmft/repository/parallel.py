@@ -5,15 +5,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
-from typing import TypeVar
 
-T = TypeVar("T")
-R = TypeVar("R")
 SMALL_REQUESTS = 8
 """The number of concurrent requests for small objects, whose cost is latency."""
 
 
-def in_parallel(function: Callable[[T], R], items: Iterable[T], threads: int = SMALL_REQUESTS) -> Iterator[R]:
+def in_parallel[T, R](function: Callable[[T], R], items: Iterable[T], threads: int = SMALL_REQUESTS) -> Iterator[R]:
     """Like `map`, but computes up to `threads` results ahead. No call is still running when the iterator ends."""
     rest = iter(items)
     head = list(islice(rest, 2))
@@ -33,7 +30,7 @@ def in_parallel(function: Callable[[T], R], items: Iterable[T], threads: int = S
             yield pending.popleft().result()
 
 
-def batches(items: Iterable[T], size: int) -> Iterator[list[T]]:
+def batches[T](items: Iterable[T], size: int) -> Iterator[list[T]]:
     """Yields consecutive lists of 1 to `size` items."""
     rest = iter(items)
     while batch := list(islice(rest, size)):

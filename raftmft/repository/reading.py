@@ -79,7 +79,7 @@ class BlobReader:
 
     def read_in_order(
         self, ids: Iterable[bytes], known: dict[bytes, BlobLocation] | None = None
-    ) -> Generator[bytes | RaftmftError, None, None]:
+    ) -> Generator[bytes | RaftmftError]:
         """Yields the content of each blob in the given order, or the reason why it cannot be read.
 
         Neighbors in a pack are read with one request. `known` is a result of `best_places`, which is then not
@@ -103,7 +103,7 @@ class BlobReader:
         """Returns the preferred copy of each blob that is in a listed pack."""
         return {place.id: place for place in reversed(self._catalog.use(lambda cache: cache.places(ids)))}
 
-    def read_places(self, places: Iterable[BlobLocation], *, rehash: bool = True) -> Generator[Result, None, None]:
+    def read_places(self, places: Iterable[BlobLocation], *, rehash: bool = True) -> Generator[Result]:
         """Yields the content of each place, or the reason why it cannot be read. `places` should be sorted."""
         for results in in_parallel(partial(self._read_range, rehash), _ranges(places), READ_AHEAD):
             failure = results[0][1]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import msgpack
 from cryptography.exceptions import InvalidTag
@@ -20,7 +20,6 @@ from raftmft.repository.objects import read_object
 from raftmft.repository.storage.base import ObjectUnreadable, Storage
 from raftmft.wire.frames import NONSENSE, unpack
 
-T = TypeVar("T")
 _BODY_AT = HEADER.size + NONCE_SIZE
 
 
@@ -63,7 +62,7 @@ class Records:
         assert _BODY_AT + len(body) <= kind.max_bytes
         self._storage.put(kind.prefix + name, header + nonce + body)
 
-    def read(self, kind: RecordKind, name: str, decode: Callable[[Any], T]) -> T:
+    def read[T](self, kind: RecordKind, name: str, decode: Callable[[Any], T]) -> T:
         """Returns `decode` of a record's value. Raises ObjectMissing, or ObjectDamaged, also if `decode` fails."""
         path = kind.prefix + name
         try:
@@ -88,7 +87,7 @@ class Records:
         raise ObjectDamaged(f"{path} in {self._storage} is damaged")
 
 
-def typed(value: object, expected: type[T]) -> T:
+def typed[T](value: object, expected: type[T]) -> T:
     """Returns a decoded value, or raises TypeError unless it has exactly the expected type."""
     if type(value) is not expected:
         raise TypeError(f"expected {expected.__name__}")

@@ -35,7 +35,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import starmap
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.store import file_system, files, format
@@ -61,7 +61,6 @@ MAX_GAP_BYTES = format.record_size(CHUNK_SIZE)
 
 _NO_HOLES = {errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL}
 
-T = TypeVar("T")
 Pace = Callable[[int], None]
 """Called with the number of bytes about to be copied or punched. It may wait, or raise to stop between two steps."""
 
@@ -346,7 +345,7 @@ class SegmentReclaimer:
                 self._index.move(chunk_id, old, new)
 
 
-def _paced(items: Iterable[T], pace: Pace) -> Iterator[T]:
+def _paced[T](items: Iterable[T], pace: Pace) -> Iterator[T]:
     """Yields the items, and calls `pace` periodically so that other threads can run."""
     for number, item in enumerate(items):
         if not number % ENTRIES_PER_TURN:

@@ -17,7 +17,7 @@ it.
 from __future__ import annotations
 
 from dataclasses import asdict, field, fields
-from typing import Any, TypeVar
+from typing import Any
 
 from blake3 import blake3
 
@@ -131,9 +131,6 @@ class Admitted:
     """Whether the cluster was restored and has not been resumed yet."""
 
 
-_Message = TypeVar("_Message", Challenge, Greeting, JoinRequest, ReturnRequest, Admitted)
-
-
 def proof_key(cluster_key: bytes, token_hash: str) -> bytes:
     """Returns the MAC key with which members authenticate themselves to the bearer of one token."""
     return blake3(token_hash.encode(), key=blake3(cluster_key, derive_key_context=_PROOF_CONTEXT).digest()).digest()
@@ -227,7 +224,9 @@ def decode_answer(value: object) -> tuple[str, Admitted | str]:
     return value[0], value[1]
 
 
-def _fill(kind: type[_Message], table: object) -> _Message:
+def _fill[Message: (Challenge, Greeting, JoinRequest, ReturnRequest, Admitted)](
+    kind: type[Message], table: object
+) -> Message:
     wanted = {f.name: _TYPES[str(f.type)] for f in fields(kind)}
     if type(table) is not dict or not table.keys() >= wanted.keys():
         raise FrameError(f"a malformed {kind.__name__}")

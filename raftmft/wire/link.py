@@ -13,7 +13,6 @@ An oversized frame would end the link too, so the functions that create frames r
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeVar
 
 import msgpack
 
@@ -44,7 +43,6 @@ RESULTS = (OK, REFUSED, FAILED, INTERRUPTED)
 Order = tuple[int, int]
 """The number of a change, and that of its predecessor or 0 (node/runtime/ordering.py)."""
 
-_Reply = TypeVar("_Reply")
 _PACKER = msgpack.Packer()
 
 
@@ -78,10 +76,10 @@ class Success:
     id: int
     plain: object
 
-    def value(self, request: WorkerRequest[_Reply]) -> _Reply:
+    def value[Reply](self, request: WorkerRequest[Reply]) -> Reply:
         """Decodes the reply to `request`, which consumes `plain`. Raises OutcomeUnknown if it is malformed."""
         try:
-            value: _Reply = request.REPLY_CODEC.decode(self.plain)
+            value: Reply = request.REPLY_CODEC.decode(self.plain)
         except Malformed as error:
             raise OutcomeUnknown(f"the reply to {request.NAME} is malformed ({error}): outcome unknown") from None
         return value

@@ -11,7 +11,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -38,8 +37,6 @@ log = logging.getLogger(__name__)
 
 MAX_LOGGING_IN = 4096
 """Limits the connections that have not logged in. Further ones are closed, but the listener normally prevents that."""
-
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,11 +119,11 @@ class Connections:
         """Returns the file operations for a new channel."""
         return FileSession(self._services, session)
 
-    async def ask(self, message: WorkerRequest[_Result]) -> _Result:
+    async def ask[Result](self, message: WorkerRequest[Result]) -> Result:
         """Returns the node's reply to a request that does not concern files."""
         return await self.link.request(message)
 
-    def spawn(self, work: Coroutine[object, object, _Result]) -> asyncio.Task[_Result]:
+    def spawn[Result](self, work: Coroutine[object, object, Result]) -> asyncio.Task[Result]:
         """Runs work in a task that is independent of the caller."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)

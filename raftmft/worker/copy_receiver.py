@@ -22,7 +22,6 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, MAX_STORED
 from raftmft.errors import RaftmftError
@@ -47,8 +46,6 @@ GATHER_S = 0.005
 """Within a long series of full chunks, a batch waits this long for each further one, until it has MAX_BATCH_CALLS."""
 REPORT_DELAY_S = 0.2
 """While a batch waits for the disk, the node is informed this often, so that it can report a stalled disk."""
-
-T = TypeVar("T")
 
 
 class _Copy:
@@ -193,7 +190,7 @@ class CopyReceiver:
         if self._segments.has_full_segments:
             await self._on_disk(self._segments.sync)
 
-    async def _on_disk(self, work: Callable[[], T]) -> T:
+    async def _on_disk[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in the thread, and keeps the node informed if it takes long."""
         loop = asyncio.get_running_loop()
         began_s = time.monotonic()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import TypeVar, cast
+from typing import cast
 
 from raftmft import traces
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
@@ -24,7 +24,6 @@ from raftmft.wire.worker.message import Notification, UnknownOperation, WorkerMe
 log = logging.getLogger(__name__)
 
 Handler = Callable[[WorkerMessage], Awaitable[object]]
-_Reply = TypeVar("_Reply")
 
 
 class LinkLost(OutcomeUnknown):
@@ -48,9 +47,9 @@ class LinkToNode(asyncio.Protocol):
         self.on_notification: Callable[[WorkerMessage], None] = lambda message: None
         """Called with each notification from the node, before any later message is handled."""
 
-    async def request(
-        self, message: WorkerRequest[_Reply], operation_id: str = "", order: wire.Order | None = None
-    ) -> _Reply:
+    async def request[Reply](
+        self, message: WorkerRequest[Reply], operation_id: str = "", order: wire.Order | None = None
+    ) -> Reply:
         """Sends a request and returns the node's reply.
 
         Raises Refused, NoQuorum (the request certainly had no effect), OutcomeUnknown or RaftmftError as the node

@@ -25,7 +25,7 @@ from raftmft.core.fs import downloads
 from raftmft.core.outcome import Rejection
 from raftmft.files.board import BoardReader
 from raftmft.files.errors import Refused
-from raftmft.files.node_link import NodeLink, Reply
+from raftmft.files.node_link import NodeLink
 from raftmft.store.open_journal import SYNC_LIMIT_S, JournalWriter
 from raftmft.store.shared_places import SharedPlaces
 from raftmft.wire import link as wire
@@ -108,7 +108,7 @@ class LocalReads:
         """Takes the shared cache of chunk locations, which local opens need."""
         self._places = places
 
-    async def request(
+    async def request[Reply](
         self, message: WorkerRequest[Reply], operation_id: str = "", order: wire.Order | None = None
     ) -> Reply:
         """Returns the reply, normally without suspending the caller if it is computed here. Raises like the link."""
@@ -146,7 +146,7 @@ class LocalReads:
             self._places.discard(message.id)
         self._link.notify(message)
 
-    async def _request_after_reports(self, message: WorkerRequest[Reply], operation_id: str) -> Reply:
+    async def _request_after_reports[Reply](self, message: WorkerRequest[Reply], operation_id: str) -> Reply:
         request: WorkerRequest[Any] = message
         if type(request) is CopyData and request.open >= FIRST_LOCAL_OPEN:
             request.open = await self._link.request(RecordedId(request.session, request.open))

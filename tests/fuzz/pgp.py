@@ -35,7 +35,7 @@ def _reader(data: bytes) -> Reader:
 
 
 async def _encrypted_packets(data: bytes) -> bytes:
-    packets: AsyncGenerator[bytes, None] = EncryptedMessage(_reader(data)).packets()
+    packets: AsyncGenerator[bytes] = EncryptedMessage(_reader(data)).packets()
     async with aclosing(packets):
         return b"".join([piece async for piece in packets])
 

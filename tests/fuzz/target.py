@@ -9,9 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 MAX_CPU_S = 1.0
 """No input of MAX_BYTES may take longer; the slowest found took a tenth of it, with coverage counted."""
@@ -28,7 +26,7 @@ class Target:
     seeds: Callable[[], Sequence[bytes]]
 
 
-def refused(decode: Callable[[], T], *refusals: type[Exception]) -> T | None:
+def refused[T](decode: Callable[[], T], *refusals: type[Exception]) -> T | None:
     """What `decode` gives; None if it refuses the input as it may."""
     try:
         return decode()
@@ -37,7 +35,7 @@ def refused(decode: Callable[[], T], *refusals: type[Exception]) -> T | None:
         return None
 
 
-def comes_back(value: T, encode: Callable[[T], Any], decode: Callable[[Any], T]) -> None:
+def comes_back[T](value: T, encode: Callable[[T], Any], decode: Callable[[Any], T]) -> None:
     """What was decoded can be encoded, and is the same when it is decoded again. (NaN is not equal to itself, so that
     bytes are compared.)
     """

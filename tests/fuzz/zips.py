@@ -23,7 +23,7 @@ def run(data: bytes) -> None:
 
 
 async def _unpack(data: bytes) -> None:
-    async def chunks(_skip: int) -> AsyncGenerator[bytes, None]:
+    async def chunks(_skip: int) -> AsyncGenerator[bytes]:
         yield data
 
     async with aclosing(ZipReader(chunks, len(data))) as reader:

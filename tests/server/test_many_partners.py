@@ -63,7 +63,7 @@ class Meter(trio.abc.Instrument):
         self._step = [0, 0]
 
     def after_task_step(self, task=None):
-        self._most = list(map(max, self._most, self._step))
+        self._most = list(map(max, self._most, self._step, strict=False))
 
     def _instruction(self):
         self._step[0] += 1

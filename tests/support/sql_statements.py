@@ -70,7 +70,7 @@ def variants(text: str) -> Iterator[str]:
     for piece in [text] if "TRIGGER" in text else text.split(";"):
         first, *rest = re.split(UNKNOWN + r"|\{\w*\}", piece)
         for fillers in islice(product(FILLERS, repeat=len(rest)), MAX_VARIANTS):
-            sql = (first + "".join(map(str.__add__, fillers, rest))).strip()
+            sql = (first + "".join(map(str.__add__, fillers, rest, strict=False))).strip()
             yield from [sql] if STATEMENT.match(sql) else (frame.format(sql) for frame in FRAMES)
 
 

@@ -14,9 +14,6 @@ import re
 import subprocess
 from collections.abc import Collection
 from pathlib import Path
-from typing import TypeVar
-
-T = TypeVar("T")
 
 SOAK_VARIABLE = "RAFTMFT_SOAK"
 IN_SOAK = bool(os.environ.get(SOAK_VARIABLE))
@@ -64,7 +61,7 @@ def files_of(part: str | None, checkout: Path) -> list[Path]:
     ]
 
 
-def scaled(suite: T, soak: T) -> T:
+def scaled[T](suite: T, soak: T) -> T:
     """A number of rounds, a size or a list of cases: the first value in the suite, the second in a soak."""
     return soak if IN_SOAK else suite
 

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -20,7 +20,6 @@ from raftmft.outbound.buckets.credentials import words_of
 from raftmft.outbound.dialer import DialRoute
 from raftmft.repository.storage.locations import StorageLocation
 
-T = TypeVar("T")
 _ONE_LOOP = threading.Lock()
 
 
@@ -97,7 +96,7 @@ def _reached(
     return location
 
 
-def _blocking(function: Callable[..., Awaitable[T]], *arguments: object) -> T:
+def _blocking[T](function: Callable[..., Awaitable[T]], *arguments: object) -> T:
     try:
         with _ONE_LOOP:
             return trio.run(function, *arguments)

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -21,7 +21,6 @@ from raftmft.text.addresses import host_of, is_ipv6, without_brackets
 from raftmft.text.display import clipped
 from raftmft.text.passive import DEFAULT_PORTS
 
-F = TypeVar("F", bound=Callable[..., Any])
 PORT = click.IntRange(1, 65535)
 _SETTINGS = (
     "name",
@@ -41,7 +40,7 @@ _SETTINGS = (
 )
 
 
-def host_options(command: F) -> F:
+def host_options[F: Callable[..., Any]](command: F) -> F:
     """Adds the options to a command, which gets `data_dir: Path` and `settings: Settings`.
 
     If the command's `replace` option is set, the data directory's settings are kept, except for the given options.

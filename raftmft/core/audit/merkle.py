@@ -93,7 +93,7 @@ def root_of(records: Iterable[tuple[bytes, bytes]]) -> bytes:
     """
     level = [leaf_of(salt_of(chained), line) for line, chained in records]
     while len(level) > 1:
-        level = list(map(_node, level[::2], level[1::2]))
+        level = list(map(_node, level[::2], level[1::2], strict=False))
     return level[0]
 
 

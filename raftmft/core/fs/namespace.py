@@ -17,7 +17,7 @@ of the resolved path. symlinks.py decides whether a link may lead there at all.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raftmft.core.command import RELEASE_0_4, Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
@@ -73,7 +73,6 @@ Look = dict[str, Any]
 Chain = list[int]
 Viewer = str | View
 """A user's name, or a view."""
-_T = TypeVar("_T")
 
 
 class Resolved(NamedTuple):
@@ -254,7 +253,7 @@ class Namespace:
         """Returns the number and the total bytes of the published files in the cluster."""
         return self.profiles.catalog.totals()
 
-    def _answer(self, question: Callable[[], _T]) -> _T | Rejection:
+    def _answer[T](self, question: Callable[[], T]) -> T | Rejection:
         try:
             return question()
         except Refuse as refusal:

@@ -7,7 +7,9 @@ reveals nothing to a user who may not make the change.
 
 from __future__ import annotations
 
-from raftmft.core.command import Handlers, TypedCommand, TypedHandlers, V
+from collections.abc import Mapping
+
+from raftmft.core.command import Handlers, TypedCommand, TypedHandlers
 from raftmft.core.fs.commands import ConditionalPublish, ConditionalRemove, Precondition, Publish, Remove
 from raftmft.core.fs.namespace import FILE, Namespace, Resolved, StatEntry
 from raftmft.core.fs.uploads import Upload, Uploads
@@ -60,7 +62,9 @@ class Preconditions:
         except Refuse:
             return None
 
-    def _apply(self, command: TypedCommand[V], condition: Precondition, resolved: Resolved | None) -> V:
+    def _apply[V: Mapping[str, object]](
+        self, command: TypedCommand[V], condition: Precondition, resolved: Resolved | None
+    ) -> V:
         """Applies a command, and has it rolled back if the condition did not hold before."""
         row = (
             resolved

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import partial
 
-from raftmft.core.command import Handlers, Path, TypedHandler, V
+from raftmft.core.command import Handlers, Path, TypedHandler
 from raftmft.core.fs.blocks import FRAGMENT, TAKEN, TOO_LATE, WAITING, Sent
 from raftmft.core.fs.commands import BeginUpload, FinishBlocks, PublishStaged, RegisterUpload
 from raftmft.core.fs.namespace import Namespace, Resolved
@@ -67,7 +68,7 @@ class BlockEvents:
 
         return begin
 
-    def registering(self, handler: TypedHandler[V]) -> TypedHandler[V]:
+    def registering[V: Mapping[str, object]](self, handler: TypedHandler[V]) -> TypedHandler[V]:
         """Wraps the handler of RegisterUpload or PublishStaged."""
 
         def register(command: RegisterUpload | PublishStaged) -> V:

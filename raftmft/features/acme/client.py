@@ -7,7 +7,7 @@ import hashlib
 import json
 from collections.abc import Awaitable, Callable, Container, Mapping
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 from joserfc import jws
@@ -169,16 +169,12 @@ class Authorization(Resource):
             self.status = "invalid"
 
 
-ModelT = TypeVar("ModelT", bound=BaseModel)
-ResourceT = TypeVar("ResourceT", bound=Resource)
-
-
 def base64url(data: bytes) -> str:
     """Encodes as ACME does, without padding."""
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def parsed(model: type[ModelT], answer: Answer) -> ModelT:
+def parsed[ModelT: BaseModel](model: type[ModelT], answer: Answer) -> ModelT:
     """Returns the body of a response. Raises AcmeError."""
     try:
         return model.model_validate_json(answer.body)
@@ -260,7 +256,9 @@ class AcmeClient:
         delay_s = answer.retry_after_s if answer.retry_after_s <= MAX_POLL_DELAY_S else SLOWEST_POLL_S
         self._next_poll[url] = trio.current_time() + delay_s
 
-    async def get(self, model: type[ResourceT], url: str, *, wait_while: Container[str] = ()) -> ResourceT:
+    async def get[ResourceT: Resource](
+        self, model: type[ResourceT], url: str, *, wait_while: Container[str] = ()
+    ) -> ResourceT:
         """Reads a resource, and polls while it has such a status."""
         name = model.__name__.lower()
         pause_s = FIRST_POLL_S

@@ -63,7 +63,7 @@ async def evidence_zip(
     message: As2Message,
     signed: Proof | None,
     mdn: Proof | None,
-    body: AsyncGenerator[bytes, None] | None,
+    body: AsyncGenerator[bytes] | None,
     why_missing: str,
 ) -> AsyncIterator[bytes]:
     """Yields the archive. `why_missing` completes "The content is" if there is no `body`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from raftmft.core.audit.formats import iso as iso
 from raftmft.core.audit.log import KIND_CHOICES, MAX_QUERY_RECORDS, AuditLog, rooted, stored_kind
@@ -18,7 +18,6 @@ from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 
-T = TypeVar("T")
 SEARCH_S = 0.5
 """A search that can skip packs continues with further steps for this long."""
 _TEXT = (str, None)
@@ -179,7 +178,7 @@ class AuditApi:
         query |= {"user": None, "periods": tuple(periods)}
         return {"other_holders": bool(names.omitted(user))}
 
-    async def _find(self, work: Callable[[AuditLog, bool], tuple[list[Record], T]]) -> tuple[list[Record], T]:
+    async def _find[T](self, work: Callable[[AuditLog, bool], tuple[list[Record], T]]) -> tuple[list[Record], T]:
         """Calls `work` in a thread with the log, and with whether it can skip packs. Adds each record's protocol."""
 
         def filtered(audit: AuditLog) -> tuple[list[Record], T]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
-from typing import TypeVar
 
 import trio
 
@@ -14,7 +13,6 @@ from raftmft.core.machine.database import open_reader
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.errors import RaftmftError
 
-T = TypeVar("T")
 MAX_THREADS = 2
 MAX_SCANS = 3
 FETCH_LIMIT_S = 20.0
@@ -30,14 +28,14 @@ class AuditReader:
         self._fetch = fetch
         self._threads = trio.CapacityLimiter(MAX_THREADS)
 
-    async def read(self, work: Callable[[AuditLog], T]) -> T:
+    async def read[T](self, work: Callable[[AuditLog], T]) -> T:
         """Calls `work` in a thread with a consistent view of the log, and returns its result. Raises RaftmftError.
 
         If the caller is cancelled, the thread stops when it next fetches a pack.
         """
         return await trio.to_thread.run_sync(self._read, work, limiter=self._threads)
 
-    async def scan(self, work: Callable[[AuditLog], T]) -> T:
+    async def scan[T](self, work: Callable[[AuditLog], T]) -> T:
         """Like `read`, but with a transaction per pack (see AuditLog), so that a long `work` delays no checkpoint.
 
         `work` is repeated if retention overtakes it, the last time in a single transaction.
@@ -53,7 +51,7 @@ class AuditReader:
             return await self._fetch(chunk_id)
         raise RaftmftError(f"no member returned the audit pack within {FETCH_LIMIT_S:.0f} s")
 
-    def _read(self, work: Callable[[AuditLog], T], renews: bool = False) -> T:
+    def _read[T](self, work: Callable[[AuditLog], T], renews: bool = False) -> T:
         try:
             with closing(open_reader(self._path)) as db:
                 db.execute("BEGIN")

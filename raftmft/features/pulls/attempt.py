@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from posixpath import dirname
-from typing import TypeVar
 
 import trio
 
@@ -88,7 +87,6 @@ RESCUING = (
     "the job has rescued as much as it may, so it opens no other files; fix the cause that raftmft inspection "
     "list shows and run the job, or delete the files with raftmft inspection drop"
 )
-_T = TypeVar("_T")
 
 
 class UserProblem(RaftmftError):
@@ -394,7 +392,7 @@ class Attempt:
                     extra=fields(index=self._run.id),
                 )
 
-    async def _persistently(self, step: Callable[[], Awaitable[_T]]) -> _T:
+    async def _persistently[T](self, step: Callable[[], Awaitable[T]]) -> T:
         """Repeats a step that has lost its connection. A server that was never reached is left to the next run."""
         failures = 0
         reached = 0

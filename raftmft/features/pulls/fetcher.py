@@ -124,7 +124,7 @@ class Fetcher:
         spool = [] if is_repeatable or file.size > MAX_SPOOLED_BYTES else [self._spool_directory, MAX_SPOOLED_BYTES]
         return Fetched(*await self._call("fetch", file, offer, list(known), times.value, spool))
 
-    async def spooled(self) -> AsyncGenerator[bytes, None]:
+    async def spooled(self) -> AsyncGenerator[bytes]:
         """Yields the content of the file that the last fetch has spooled."""
         if self._process is None:
             raise RemoteError(ConnectionStep.TRANSFER, "the fetch process has ended before the file was rescued")

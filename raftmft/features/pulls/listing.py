@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -25,7 +24,6 @@ MAX_ETAG_CHARS = 256
 MAX_LISTING_S = 1800.0
 SLICE = 200
 """The number of files that are handled before yielding to other tasks."""
-_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
@@ -121,7 +119,7 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: PullSe
     return listing
 
 
-async def sliced(items: Iterable[_T]) -> AsyncIterator[_T]:
+async def sliced[T](items: Iterable[T]) -> AsyncIterator[T]:
     """Yields the items, and lets other tasks run in between."""
     for number, item in enumerate(items, 1):
         if number % SLICE == 0:

@@ -302,7 +302,7 @@ class Calls:
         except StreamClosed:
             return Result("connection lost", SESSION_ENDED)
 
-    def _read(self, file: RemoteFile, reading: Reading) -> Generator[memoryview, None, None]:
+    def _read(self, file: RemoteFile, reading: Reading) -> Generator[memoryview]:
         """Yields the content from `reading.length` on, in pieces that fit into a frame, and reports the progress."""
         try:
             with closing(whole_files.read(self._remote, file.path, _entry_of(file), reading.length)) as pieces:

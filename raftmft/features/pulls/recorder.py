@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
 import trio
 
@@ -27,7 +26,6 @@ SHORT_PAUSE_MS = 3_600_000
 """The longest pause before a failed file is tried again, if the cause may pass by itself."""
 LONG_PAUSE_MS = 86_400_000
 """The longest pause for any other cause."""
-_T = TypeVar("_T")
 
 
 class JobEdited(Exception):
@@ -130,5 +128,5 @@ class Recorder:
             await self.mark(mark, [key async for key in sliced(keys) if self._store.file(self._job.id, key)])
 
 
-def _batches(items: Sequence[_T]) -> Iterator[Sequence[_T]]:
+def _batches[T](items: Sequence[T]) -> Iterator[Sequence[T]]:
     return (items[start : start + MAX_FILES] for start in range(0, len(items), MAX_FILES))

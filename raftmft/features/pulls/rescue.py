@@ -50,7 +50,7 @@ class Rescuer:
         self._attempt = (run.id, run.attempt)
         self._open_session = open_session
 
-    async def rescue(self, file: RemoteFile, reason: str, read: Callable[[], AsyncGenerator[bytes, None]]) -> None:
+    async def rescue(self, file: RemoteFile, reason: str, read: Callable[[], AsyncGenerator[bytes]]) -> None:
         """Stores the content outside every home and folder. It tries for longer than an election takes."""
 
         async def commit(content: Manifest, digest: str, placement: int) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -42,7 +42,6 @@ _CONFIRMATION = (
     Field("reason", "text", "the reason, for the audit log", most=MAX_REASON_CHARS),
     Field("fingerprint", "text", "from the preview; the request is refused if the files have changed"),
 )
-_T = TypeVar("_T")
 
 
 class RecallsApi:
@@ -123,7 +122,7 @@ class RecallsApi:
             found.gaps.append(removed.notice)
         return found
 
-    async def _read(self, work: Callable[[ConfigView], _T]) -> _T:
+    async def _read[T](self, work: Callable[[ConfigView], T]) -> T:
         await self._node.epoch.barrier()
         try:
             return await read_view(self._machine.path, work)

@@ -194,7 +194,7 @@ class ActionTester:
         )
 
 
-async def read_sample() -> AsyncGenerator[bytes, None]:
+async def read_sample() -> AsyncGenerator[bytes]:
     """Yields the content of the file that tests send."""
     yield SAMPLE
 

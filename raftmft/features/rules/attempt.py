@@ -278,12 +278,12 @@ class Attempt:
         listed = {name: file.facts[name] for name in (BASE, SUBDIRECTORY, MARKER) if name in file.facts}
         return placeholder_values(self._machine, file.rule, file.facts) | listed
 
-    async def _content(self, file: Event) -> AsyncGenerator[bytes, None]:
+    async def _content(self, file: Event) -> AsyncGenerator[bytes]:
         async with aclosing(self._services.contents.read(file.content)) as pieces:
             async for piece in pieces:
                 yield piece
 
-    async def _listed(self) -> AsyncGenerator[File, None]:
+    async def _listed(self) -> AsyncGenerator[File]:
         start = 0
         events = self._machine.events
         while (file := events.files.first(self._event, self.input_step, start)) and not file.facts.get(MARKER):

@@ -62,7 +62,7 @@ LOOK_EVERY_S = 1.0
 PAUSE_S = 0.05
 MAX_DELAY_S = 300.0
 SETTLE_LIMIT_S = 10.0
-Read = Callable[[], AsyncGenerator[bytes, None]]
+Read = Callable[[], AsyncGenerator[bytes]]
 SCANNER = "scanner"
 PENDING_TIMEOUTS = 3
 """Other members may scan a pending file for this many times the timeout of its rule."""

@@ -72,7 +72,7 @@ class ResultGuard:
 
     async def admit(
         self, pieces: AsyncIterator[bytes], record_size: Callable[[int], Awaitable[None]]
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yields the pieces that may be stored, and ends normally only if that was all of them. Otherwise it raises
         Failed or Measured. Before it makes the event wait, it calls `record_size` with the size of the result.
         """

@@ -19,7 +19,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -53,7 +52,6 @@ from raftmft.node.runtime.tasks import note_run
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 BACKGROUND_RECORDS = 8192
 """The backlog at which the child process is started."""
 MAX_QUERY_BACKLOG = 16_384
@@ -165,7 +163,7 @@ class Transfers:
         page, completeness = await self.read_as(actor, find)
         return replace(page or TransferPage([], None), completeness=completeness)
 
-    async def read_as(
+    async def read_as[T](
         self, actor: str, work: Callable[[sqlite3.Connection, Accounts], T]
     ) -> tuple[T | None, Completeness]:
         """Calls `work` in a thread with the index as it is, and with the accounts that `actor` sees.
@@ -220,7 +218,7 @@ class Transfers:
             raise Indexing(completeness)
         return timeline and replace(timeline, completeness=completeness)
 
-    async def read(self, work: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
         """Calls `work` in a thread with a read-only connection to the up-to-date index. Raises Indexing.
 
         search.py has functions for such a connection, and `builder.warnings_of` says whether records are missing.
@@ -257,7 +255,7 @@ class Transfers:
         with self._replacing:
             return closing(database.open_reader(self._path))
 
-    async def _query(self, work: Callable[[sqlite3.Connection], T], wait_s: float) -> tuple[T, Completeness]:
+    async def _query[T](self, work: Callable[[sqlite3.Connection], T], wait_s: float) -> tuple[T, Completeness]:
         def run() -> tuple[T, Start, IndexPosition, list[str]]:
             with self._reader() as db:
                 interrupt_on_cancel(db)

@@ -14,12 +14,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any
 
 MAX_BATCH_CALLS = 4
 """Half of the chunks that an upload may have in progress, so that one batch travels while the next is appended."""
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -39,7 +37,7 @@ class DiskThread:
         threading.Thread(target=_serve, args=(self._calls,), name=name, daemon=True).start()
         weakref.finalize(self, self._calls.put, None)
 
-    def run(self, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
+    def run[T](self, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
         """Returns the future result of the call. Cancelling the future drops the call only if it has not begun."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._calls.put(_Call(future, function, args))

@@ -69,7 +69,7 @@ async def read(reader: ChunkReader, first_id: bytes, pieces: Pieces, length: int
     places[-1] = last_place or places[-1]
     stored: list[bytes] = []
     for at in range(0, len(places), READ_AT_ONCE):
-        stored += await asyncio.gather(*map(reader.load, pieces.ids[at : at + READ_AT_ONCE], places[at:]))
+        stored += await asyncio.gather(*map(reader.load, pieces.ids[at : at + READ_AT_ONCE], places[at:], strict=False))
     parts = list[Buffer]()
     starts = list[int]()
     end = length

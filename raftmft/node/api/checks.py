@@ -11,7 +11,6 @@ import math
 import time
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import Generic, TypeVar
 
 import trio
 
@@ -21,7 +20,6 @@ from raftmft.node.api.priority import yield_to_requests
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import contain, note_run
 
-T = TypeVar("T")
 MAX_CHECKED_AT_ONCE = 50
 MIN_PAUSE_S = 1.0
 PAUSE_FACTOR = 30
@@ -35,7 +33,7 @@ OVERDUE_AFTER_S = 5.0
 _ACCOUNTS = (c.Arrange, c.UserAdd, c.UserSet, c.UserRename)
 
 
-class ItemChecks(Generic[T]):
+class ItemChecks[T]:
     """Checks one kind of item, which `noun` names in the plural and `raftmft COMMAND list` lists.
 
     A result may change with one of `commands`, or with the accounts. `begin` returns a function that gives an item's

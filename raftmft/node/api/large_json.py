@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from inspect import isawaitable
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 from starlette.responses import Response
@@ -18,14 +18,13 @@ from starlette.responses import Response
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.node.host.allocator import trim_heap
 
-T = TypeVar("T")
 MAX_BYTES_AT_ONCE = 256 << 10
 _NEVER = (1 << 31) - 1
 _USUAL = gc.get_threshold()[2]
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
-async def listing(
+async def listing[T](
     key: str, items: Iterable[T], describe: Callable[[T], Any], others: dict[str, Any] | None = None
 ) -> Response:
     """Returns {**others, key: [descriptions]}. `describe` may be asynchronous.

@@ -5,30 +5,27 @@ from __future__ import annotations
 import hmac
 import secrets
 from collections import OrderedDict
-from typing import Generic, TypeVar
 
 import trio
 
 from raftmft.node.auth.recent_passwords import KEPT_S, MAX_RESULTS
 from raftmft.wakeups import beat
 
-_Value = TypeVar("_Value")
 
-
-class RecentSecrets(Generic[_Value]):
+class RecentSecrets[Value]:
     """Values by a keyed hash of their inputs. Each expires KEPT_S after it was last put."""
 
     def __init__(self) -> None:
         self._key = secrets.token_bytes(32)
-        self._entries: OrderedDict[bytes, tuple[float, _Value]] = OrderedDict()
+        self._entries: OrderedDict[bytes, tuple[float, Value]] = OrderedDict()
 
-    def get(self, *inputs: object) -> _Value | None:
+    def get(self, *inputs: object) -> Value | None:
         """Returns the value for these inputs, if there is one."""
         self._purge()
         found = self._entries.get(keyed_hash(self._key, *inputs)) if self._entries else None
         return None if found is None else found[1]
 
-    def put(self, value: _Value, *inputs: object) -> None:
+    def put(self, value: Value, *inputs: object) -> None:
         """Stores a value, and drops the oldest if there are too many."""
         tag = keyed_hash(self._key, *inputs)
         self._entries[tag] = trio.current_time() + KEPT_S, value

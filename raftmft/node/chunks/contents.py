@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
-from typing import TypeVar
 
 import trio
 from blake3 import blake3
@@ -30,7 +29,6 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.store.contentkeys import ContentKeys
 
-T = TypeVar("T")
 MAX_PLACEMENTS = 8
 """The number of placements under which a commit is attempted before it fails."""
 FETCH_LIMIT_S = 30.0
@@ -62,7 +60,7 @@ class ContentStore:
         self.require = presence.require
         """Call this before content gets a new name by reference."""
 
-    async def read(self, manifest: Manifest, skip: int = 0) -> AsyncGenerator[bytes, None]:
+    async def read(self, manifest: Manifest, skip: int = 0) -> AsyncGenerator[bytes]:
         """Yields the verified plaintext, one chunk at a time, without the first `skip` chunks. Raises RaftmftError.
 
         The replicated state must keep referencing the content while it is read.
@@ -84,7 +82,7 @@ class ContentStore:
         if left_bytes:
             raise RaftmftError("this file has too few chunks: its manifest is damaged")
 
-    async def store(
+    async def store[T](
         self,
         content: AsyncIterator[bytes],
         commit: Callable[[Manifest, str, int], Awaitable[T]],
@@ -117,7 +115,7 @@ class ContentStore:
                 await self._epoch.barrier()
         raise RaftmftError("the membership kept changing while a file was being stored; try again")
 
-    async def _commit(self, used: Used, commit: Awaitable[T]) -> T:
+    async def _commit[T](self, used: Used, commit: Awaitable[T]) -> T:
         try:
             return await commit
         except OutcomeUnknown, trio.Cancelled:
@@ -168,7 +166,7 @@ class ContentStore:
         return keys
 
 
-async def _chunks(content: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _chunks(content: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     rest = bytearray()
     async for piece in content:
         rest += piece

@@ -24,7 +24,6 @@ from bisect import bisect_left
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, closing, suppress
-from typing import TypeVar, TypeVarTuple
 
 import trio
 
@@ -56,8 +55,6 @@ LOAD_LIMIT_S = 2.0
 READERS = 2
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
-Args = TypeVarTuple("Args")
 
 
 class Home:
@@ -229,7 +226,7 @@ class HomeIndex:
                     break
         return chunks >= 0
 
-    async def _published(self, uid: int, after: int, newest: int) -> AsyncGenerator[Published, None]:
+    async def _published(self, uid: int, after: int, newest: int) -> AsyncGenerator[Published]:
         """Yields the files to index, from the version `newest` down to the one after `after`."""
         page, has_more = self._references().published(uid, after, newest + 1, FEW_FILES)
         if not has_more:
@@ -254,7 +251,7 @@ class HomeIndex:
                         return
                     counts = None
 
-    async def _in_thread(self, work: Callable[[*Args], T], *args: *Args) -> T:
+    async def _in_thread[T, *Args](self, work: Callable[[*Args], T], *args: *Args) -> T:
         return await trio.to_thread.run_sync(work, *args, limiter=self._limit)
 
     async def _add_ids(self, home: Home, found: Published, entries: list[bytes]) -> None:

@@ -14,7 +14,6 @@ import struct
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import TypeVar, TypeVarTuple
 
 import trio
 
@@ -42,9 +41,6 @@ RETRY_S = 600.0
 LOOK_UP_IDS = 4096
 HOST_CAUSES = (Cause.ACCESS, Cause.FULL, Cause.LOCK, Cause.MEMORY)
 """Errors with these causes do not mean that the file is damaged, so it is kept."""
-
-T = TypeVar("T")
-Args = TypeVarTuple("Args")
 
 
 class CountsUnavailable(RaftmftError):
@@ -314,7 +310,7 @@ class ReferenceCounts:
         self._applied.set()
 
 
-async def in_thread(method: Callable[[*Args], T], *args: *Args, rests: bool = False) -> T:
+async def in_thread[*Args, T](method: Callable[[*Args], T], *args: *Args, rests: bool = False) -> T:
     """Calls a method of a Tally in a thread. With `rests`, it then pauses in proportion to the CPU time used."""
 
     def call() -> T:

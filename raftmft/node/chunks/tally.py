@@ -247,7 +247,7 @@ class Tally:
 
     def differences(self, sums: Sequence[int]) -> int:
         """Returns the number of buckets that differ from another file's `bucket_sums`."""
-        return sum(map(operator.ne, sums, self.bucket_sums()))
+        return sum(map(operator.ne, sums, self.bucket_sums(), strict=False))
 
     def _sums(self, bits: int, first: int) -> dict[int, int]:
         """Returns the FAN_OUT sums from the prefix `first` on, at the level PART or BUCKET."""

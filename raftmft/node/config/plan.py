@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator,
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Any, TypeVar
+from typing import Any
 
 from raftmft.core.command import Command
 from raftmft.core.identity.access.fields import Change, Fields, told
@@ -17,7 +17,6 @@ from raftmft.node.config.keyring import Keyring
 from raftmft.node.config.stored import StoredConfig
 from raftmft.text.display import clipped, one_line
 
-T = TypeVar("T")
 Step = Change | Command
 _ALWAYS_EXPORTED = {"options", "folders", "groups", "directories", "users", "user_cas", "bans", "rules"}
 
@@ -137,7 +136,7 @@ class ConfigPlan:
         self.kept[kind] = () if self.prunes(section) else present
         return sorted(set(present) - self.names[kind]) if self.prunes(section) else []
 
-    def affected(self, stored: Mapping[str, T], names: Iterable[str]) -> dict[str, T]:
+    def affected[T](self, stored: Mapping[str, T], names: Iterable[str]) -> dict[str, T]:
         """Returns the stored items with these names. With `prune`, it returns all, since any may lose what it needs."""
         if self.prune:
             return dict(stored)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 from raftmft.core.audit.archive import Receiver
 from raftmft.core.audit.log import AuditWriter
@@ -24,10 +24,8 @@ from raftmft.core.state import State
 from raftmft.core.web_accounts.provider import UserProvider
 from raftmft.node.config.view import ConfigView
 
-T = TypeVar("T")
 
-
-class OnDemand(Mapping[str, T]):
+class OnDemand[T](Mapping[str, T]):
     """Items by name. A lookup reads only one of them, unless an iteration has already read them all."""
 
     def __init__(self, read_one: Callable[[str], T | None], read_all: Callable[[], dict[str, T]]) -> None:

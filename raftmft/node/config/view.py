@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -28,7 +28,6 @@ from raftmft.core.state import State
 from raftmft.core.wiring import Context
 from raftmft.node.config.impact import Amount
 
-T = TypeVar("T")
 MAX_THREADS = 4
 CANCEL_CHECK_STEPS = 1_000_000
 """The number of SQLite instructions between two checks for cancellation. Each check has to wait for the GIL."""
@@ -93,7 +92,7 @@ def interrupt_on_cancel(db: sqlite3.Connection) -> None:
     db.set_progress_handler(is_cancelled, CANCEL_CHECK_STEPS)
 
 
-async def read_view(path: str, work: Callable[[ConfigView], T]) -> T:
+async def read_view[T](path: str, work: Callable[[ConfigView], T]) -> T:
     """Calls `work` in a thread with a view of the state at `path`, and returns its result.
 
     Cancellation interrupts a long query. Raises RaftmftError if the state cannot be read.

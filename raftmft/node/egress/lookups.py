@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TypeVar
 
 import trio
 
 from raftmft.outbound import resolver
-
-T = TypeVar("T")
 
 
 async def current(host: str) -> list[str]:
@@ -29,7 +26,7 @@ async def in_time(*hosts: str, is_essential: bool = False) -> list[str]:
     return addresses
 
 
-async def _result(future: Future[T]) -> T:
+async def _result[T](future: Future[T]) -> T:
     if not future.done():
         done = trio.Event()
         token = trio.lowlevel.current_trio_token()

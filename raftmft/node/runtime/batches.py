@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 import trio
 
@@ -13,10 +12,9 @@ from raftmft.logs.lines import fields
 from raftmft.node.runtime.tasks import note_run
 
 log = logging.getLogger(__name__)
-Item = TypeVar("Item")
 
 
-class Batcher(Generic[Item]):
+class Batcher[Item]:
     """Collects items and passes them to `flush` within `delay_s`, at most `most_at_once` at a time.
 
     An item that arrives during a flush waits for its own delay, so a steady stream causes one batch per delay. Items

@@ -23,7 +23,7 @@ import trio
 
 from raftmft import __version__, traces
 from raftmft.core import levels
-from raftmft.core.command import TypedCommand, V
+from raftmft.core.command import TypedCommand
 from raftmft.core.commands import Command, Envelope, ExpireMember, Login, MemberBoot
 from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.machine.state_machine import CommittedEntry
@@ -222,7 +222,7 @@ class Epoch:
         return submission.withdraw
 
     @overload  # the overlap is harmless, because a typed value is a dict at run time
-    async def value(self, command: TypedCommand[V], *, timeout_s: float = ...) -> V: ...  # type: ignore[overload-overlap]
+    async def value[V: Mapping[str, object]](self, command: TypedCommand[V], *, timeout_s: float = ...) -> V: ...  # type: ignore[overload-overlap]
 
     @overload
     async def value(self, command: Command, *, timeout_s: float = ...) -> dict[str, Any]: ...

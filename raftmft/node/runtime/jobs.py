@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import trio
 
@@ -37,7 +37,6 @@ LOOK_EVERY_S = 5.0
 """A new boot epoch changes the assignments without a command of a job."""
 AGAIN_S = 1.0
 ASK_LIMIT_S = 2.0
-ProgressT = TypeVar("ProgressT")
 
 
 class Assignment(NamedTuple):
@@ -60,7 +59,7 @@ class Attempt(Protocol):
 
 
 @dataclass(frozen=True)
-class JobKind(Generic[ProgressT]):
+class JobKind[ProgressT]:
     """How one kind of job is stored and performed."""
 
     name: str
@@ -146,7 +145,7 @@ def _unfit_members(view: JobMemberView, driver: RaftDriver, with_draining: bool)
     return unfit
 
 
-class JobRunner(Generic[ProgressT]):
+class JobRunner[ProgressT]:
     """This member's part in the jobs of one kind. Its `tasks` must be running."""
 
     def __init__(self, kind: JobKind[ProgressT], node: JobNode) -> None:

@@ -13,7 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -24,7 +23,6 @@ from raftmft.node.runtime import meters
 from raftmft.wire.fair_queue import MAX_WAIT_S, FairQueue, Waiter, key_of
 
 log = logging.getLogger(__name__)
-_Result = TypeVar("_Result")
 
 HASH_THREADS = 2
 MAX_WAITING_PASSWORDS = 1024
@@ -169,22 +167,22 @@ class LoginQueue:
         self.commit = LoginStage("commit", FairQueue(128, max_waiting=1024))
         self._threads = trio.CapacityLimiter(HASH_THREADS)
 
-    async def hash(
-        self, address: str, work: Callable[..., _Result], *args: object, on_turn: Callable[[], None] = lambda: None
-    ) -> _Result:
+    async def hash[Result](
+        self, address: str, work: Callable[..., Result], *args: object, on_turn: Callable[[], None] = lambda: None
+    ) -> Result:
         """Runs a slow hash in a thread at the client's turn, with a lower priority in a rush. Raises Overloaded."""
         async with self.password.turn(address):
             on_turn()
             return await self.hash_next(work, *args)
 
-    async def hash_next(self, work: Callable[..., _Result], *args: object) -> _Result:
+    async def hash_next[Result](self, work: Callable[..., Result], *args: object) -> Result:
         """Runs a slow hash ahead of the waiting clients, for one that has just had its turn."""
         if self.password.queue.waiting >= RUSH_WAITING:
             work = partial(_at_lower_priority, work)
         return await trio.to_thread.run_sync(work, *args, limiter=self._threads)
 
 
-def _at_lower_priority(work: Callable[..., _Result], *args: object) -> _Result:
+def _at_lower_priority[Result](work: Callable[..., Result], *args: object) -> Result:
     """Uses a thread of its own, because trio reuses its threads, and none can get its priority back."""
 
     def lower() -> None:

@@ -9,16 +9,15 @@ The frequent requests are served without a task (workers/responder.py).
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import TypedCommand, V
+from raftmft.core.command import TypedCommand
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.manifest import Manifest
@@ -52,7 +51,6 @@ RELEASE_DELAY_S = 0.1
 RELEASES_AT_ONCE = 256
 MAX_RELEASED = 10_000
 """Limits the closed uploads whose end is not committed yet. One that is dropped ends with its session."""
-_Value = TypeVar("_Value")
 
 
 class Files:
@@ -337,7 +335,7 @@ class Files:
             )
         )
 
-    async def _under_one_placement(
+    async def _under_one_placement[V: Mapping[str, object]](
         self, upload: int, manifest: Manifest, command: Callable[[int], TypedCommand[V]], *, is_prefix: bool = False
     ) -> V:
         """Proposes `command(placement)` once all chunks of `manifest` are stored as that placement epoch requires.
@@ -546,7 +544,7 @@ def _check_accepted(value: InspectedValue) -> None:
         raise Rejected(Code.REFUSED, value["refused"])
 
 
-def _answer(value: _Value | Rejection) -> _Value:
+def _answer[Value](value: Value | Rejection) -> Value:
     if isinstance(value, Rejection):
         raise Rejected(value.code, value.text)
     return value

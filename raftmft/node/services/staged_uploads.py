@@ -5,9 +5,9 @@ The replicated state never lists such an upload, so its chunk is stored under a 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
-from raftmft.core.command import TypedCommand, V
+from raftmft.core.command import TypedCommand
 from raftmft.core.fs import commands as c
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
@@ -54,7 +54,9 @@ class StagedUploads:
         )
         return value["version"]
 
-    async def commit(self, session: int, contents: dict[int, Manifest], command: Callable[[int], TypedCommand[V]]) -> V:
+    async def commit[V: Mapping[str, object]](
+        self, session: int, contents: dict[int, Manifest], command: Callable[[int], TypedCommand[V]]
+    ) -> V:
         """Commits `command(placement)`, which refers to the contents that are staged under these numbers."""
         in_use = self._chunks.in_use
         placements = [await self._placement(staged, content) for staged, content in contents.items()]

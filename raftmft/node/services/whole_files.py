@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from raftmft.core import commands as c
 from raftmft.core.fs.descriptions import Description
@@ -21,8 +20,6 @@ from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import whole_files as messages
 from raftmft.wire.worker.answers import entry_of
 from raftmft.wire.worker.routing import handles
-
-_Reply = TypeVar("_Reply")
 
 
 class WholeFiles:
@@ -120,7 +117,7 @@ class WholeFiles:
         self._chunks.inherits(command.upload)  # its copies are confirmed again before it is published
         await self._epoch.value(command)
 
-    def _query(self, reply: Responder[_Reply], query: Callable[[], _Reply], *, is_current: bool = False) -> None:
+    def _query[Reply](self, reply: Responder[Reply], query: Callable[[], Reply], *, is_current: bool = False) -> None:
         """Replies with the result of a query after a read barrier, unless the state `is_current`."""
 
         def answer() -> None:

@@ -19,7 +19,7 @@ import socket
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -45,7 +45,6 @@ worker counts as hung (workers.py), because many handshakes can keep a healthy o
 
 Handler = Callable[[Responder[Any]], None]
 """Begins to serve the responder's message. An exception becomes the reply."""
-_Reply = TypeVar("_Reply")
 
 
 class WorkerLink:
@@ -108,7 +107,7 @@ class WorkerLink:
                 event.set()
             self._sock.close()
 
-    async def request(self, message: WorkerRequest[_Reply]) -> _Reply:
+    async def request[Reply](self, message: WorkerRequest[Reply]) -> Reply:
         """Sends a request when its lane has a free slot, and returns the worker's reply.
 
         Raises trio.BrokenResourceError if the worker is gone, and RaftmftError if the request failed. If the call is

@@ -11,12 +11,12 @@ every case is therefore registered with `on_end`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from raftmft import traces
-from raftmft.core.command import TypedCommand, V
+from raftmft.core.command import TypedCommand
 from raftmft.core.outcome import OUT_OF_ORDER, Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -29,7 +29,6 @@ from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.routing import HandlerRoute
 
 log = logging.getLogger(__name__)
-_Reply = TypeVar("_Reply")
 
 
 class ResponderLink(Protocol):
@@ -42,7 +41,7 @@ class ResponderLink(Protocol):
         """Runs `work` in a task that is cancelled when the link ends."""
 
 
-class Responder(Generic[_Reply]):
+class Responder[Reply]:
     """Answers one request or notification. Only the first result counts, and no method raises."""
 
     __slots__ = ("call", "message", "value", "error", "index", "span", "position", "is_over", "_owner", "_at_end")
@@ -80,7 +79,7 @@ class Responder(Generic[_Reply]):
             self.fail(Rejected(OUT_OF_ORDER.code, OUT_OF_ORDER.text))
         self.resume(lambda: handler(self))
 
-    def send(self, value: _Reply) -> None:
+    def send(self, value: Reply) -> None:
         """Ends the request with this reply."""
         self._end(value, None)
 
@@ -118,7 +117,7 @@ class Responder(Generic[_Reply]):
 
         epoch.read_then(passed, parent=self.span)
 
-    def after_commit(
+    def after_commit[V: Mapping[str, object]](
         self,
         epoch: Epoch,
         command: TypedCommand[V],

@@ -12,7 +12,7 @@ import socket
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 from urllib.parse import quote, urlencode
 
 from raftmft import __version__
@@ -22,7 +22,6 @@ from raftmft.outbound.buckets.credentials import Credentials, Renewing
 from raftmft.outbound.buckets.http_client import HttpClient, Limits, NotHttp, Response
 from raftmft.outbound.network import STALL_LIMIT_S, Buffer, Pace, PermanentError, Retrier, TransientError, unpaced
 
-T = TypeVar("T")
 MAX_PAGES = 100_000
 MAX_HIDDEN_CREDENTIALS = 4
 """An answer may repeat the credentials of its request, which may have been replaced since."""
@@ -66,7 +65,7 @@ class ObjectStore(ABC):
         self._used: deque[Credentials] = deque(maxlen=MAX_HIDDEN_CREDENTIALS)
         self._http = HttpClient(bucket.host, bucket.port, dial, pace, stall_limit_s)
 
-    def request(
+    def request[T](
         self,
         action: str,
         method: str,

@@ -10,7 +10,7 @@ from raftmft.outbound.push_link import PushSource
 
 
 async def is_prefix(
-    pieces: Generator[bytes, None, None], source: PushSource, *, trusted_bytes: int = 0, limit_s: float = 0.0
+    pieces: Generator[bytes], source: PushSource, *, trusted_bytes: int = 0, limit_s: float = 0.0
 ) -> bool:
     """Whether the content begins with the pieces. Raises what they raise.
 

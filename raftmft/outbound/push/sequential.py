@@ -20,7 +20,7 @@ import posixpath
 from collections.abc import Generator
 from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from raftmft.immutable import immutable
 from raftmft.outbound import push_link
@@ -43,7 +43,7 @@ class Store(Protocol):
     def stat(self, path: bytes) -> RemoteEntry | None:
         """See Remote."""
 
-    def read(self, path: bytes, expected: RemoteEntry) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry) -> Generator[bytes]:
         """See Remote."""
 
     def size_of(self, path: bytes) -> int | None:
@@ -60,9 +60,6 @@ class Store(Protocol):
 
     def remove(self, path: bytes) -> None:
         """Deletes a file."""
-
-
-StoreT = TypeVar("StoreT", bound=Store)
 
 
 @immutable
@@ -87,7 +84,7 @@ class Comparison:
     is_readable: bool = True
 
 
-class SequentialDelivery(Generic[StoreT]):
+class SequentialDelivery[StoreT: Store]:
     """One attempt at a task. It raises PushError or RemoteError."""
 
     def __init__(self, remote: StoreT, task: Task, source: PushSource, journal: PushJournal) -> None:

@@ -141,7 +141,7 @@ class Remote(Protocol):
     def stat(self, path: bytes) -> RemoteEntry | None:
         """Returns the entry of a file, or None if it does not exist."""
 
-    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes]:
         """Yields the content from `offset`.
 
         It ends without an error only if the server has reported the end of the file, before or after `expected.size`,

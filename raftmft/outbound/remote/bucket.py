@@ -83,7 +83,7 @@ class BucketRemote:
             bounds.count(0, 0)
         return None
 
-    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes]:
         """See Remote."""
         self._objects.step = ConnectionStep.TRANSFER
         key = self._objects.key_of(path)

@@ -73,7 +73,7 @@ class DirectoryRemote:
             return self._mount.run("check", whole := self._path(path), work)
         return None
 
-    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes]:
         """See Remote."""
         whole = self._path(path)
         run = partial(self._mount.run, "read", whole)
@@ -144,7 +144,7 @@ class DirectoryRemote:
                 raise _changed(whole)
             yield directory, name
 
-    def _scan(self, path: bytes) -> Generator[RemoteEntry, None, None]:
+    def _scan(self, path: bytes) -> Generator[RemoteEntry]:
         missing = set()
         with (
             self._mount.directory(path) as directory,

@@ -116,7 +116,7 @@ class FtpsRemote:
         """See Remote."""
         return self._look_up(self._begin(ConnectionStep.TRANSFER, path))
 
-    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes]:
         """See Remote."""
         before = self._comparer.require(path, expected)
         whole = self._begin(ConnectionStep.TRANSFER, path)

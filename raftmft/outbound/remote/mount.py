@@ -21,7 +21,6 @@ import stat
 from collections.abc import Callable, Iterator
 from concurrent import futures
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TypeVar
 
 from raftmft.child.link import ChildLink
 from raftmft.outbound.remote import checks
@@ -47,7 +46,6 @@ _ADVICE = {
     errno.EXDEV: "choose a directory on the same file system",
 }
 """The errors that concern one file. Any other, such as ESTALE or EIO, is repeated with a new Mount."""
-_T = TypeVar("_T")
 
 
 class Hung(RemoteError):
@@ -80,7 +78,7 @@ class Mount:
             self.close()
             raise (Hung if self._is_hung else RemoteError)(ConnectionStep.MOUNT, str(error)) from None
 
-    def run(self, verb: str, path: bytes, work: Callable[[], _T]) -> _T:
+    def run[T](self, verb: str, path: bytes, work: Callable[[], T]) -> T:
         """Returns the result of `work`. Raises RemoteError, for which `verb` and `path` describe the work."""
         if not self._is_hung:
             future = self._thread.submit(work)

@@ -138,7 +138,7 @@ class Objects(ABC):
                 incomplete=incomplete,
             )
 
-    def content(self, key: str, etag: str, size: int, offset: int = 0) -> Generator[bytes, None, None]:
+    def content(self, key: str, etag: str, size: int, offset: int = 0) -> Generator[bytes]:
         """Yields an object range by range, up to the length that the responses state. `size` is the listed one.
 
         Raises Changed as soon as the object has another ETag, or another length than in an earlier response.

@@ -121,7 +121,7 @@ class SftpRemote:
         with self._errors("check", path):
             return self._session.call(partial(self._look_up, path))
 
-    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes]:
         """See Remote."""
         whole = self._path(path)
         before = self._comparer.require(path, expected)

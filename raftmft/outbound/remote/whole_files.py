@@ -20,7 +20,7 @@ class WrongLength(FileError):
     """What was read cannot be taken for the file, and must be discarded."""
 
 
-def read(remote: Remote, path: bytes, listed: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
+def read(remote: Remote, path: bytes, listed: RemoteEntry, offset: int = 0) -> Generator[bytes]:
     """Like `Remote.read`, but bounded. Raises CannotResume for a resumed file whose listed size is wrong, because the
     server may produce other bytes for each download.
     """

@@ -34,7 +34,7 @@ def read_to_end(
     *,
     end: int = sys.maxsize,
     pace: network.Pace = network.unpaced,
-) -> Generator[bytes, None, None]:
+) -> Generator[bytes]:
     """Yields the content from `offset` to the file's end or to `end`, and closes the file. Raises as SftpClientSession
     does.
     """

@@ -12,7 +12,6 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TypeVar
 
 import asyncssh
 
@@ -20,7 +19,6 @@ from raftmft.outbound import network
 from raftmft.outbound.network import PermanentError, TransientError
 from raftmft.outbound.sftp.tolerance import start_sftp
 
-T = TypeVar("T")
 LogIn = Callable[[], Awaitable[asyncssh.SSHClientConnection]]
 MAX_REQUEST_S = 1800.0
 """The limit for one request while the server answers others."""
@@ -60,7 +58,7 @@ class SftpClientSession:
             self.close()
             raise
 
-    def submit(self, request: Callable[[], Awaitable[T]]) -> Future[T]:
+    def submit[T](self, request: Callable[[], Awaitable[T]]) -> Future[T]:
         """Starts a request without waiting for it."""
 
         async def run() -> T:
@@ -74,7 +72,7 @@ class SftpClientSession:
                 raise self._lost()
             return asyncio.run_coroutine_threadsafe(run(), self._loop)
 
-    def wait(self, future: Future[T]) -> T:
+    def wait[T](self, future: Future[T]) -> T:
         """Returns the result of a request. Raises TransientError, or asyncssh.SFTPError if the server refused it.
 
         Requests queue behind those of other threads, so the time limit applies to the session's last progress.
@@ -109,7 +107,7 @@ class SftpClientSession:
             self.close(network.reason_of(error))
         raise self._lost()
 
-    def call(self, request: Callable[[], Awaitable[T]]) -> T:
+    def call[T](self, request: Callable[[], Awaitable[T]]) -> T:
         """Submits a request and waits for it."""
         return self.wait(self.submit(request))
 
@@ -171,7 +169,7 @@ def piece_bytes(request_bytes: int) -> int:
     return network.PIECE_BYTES // request_bytes * request_bytes or network.PIECE_BYTES
 
 
-def abandon(session: SftpClientSession, file: asyncssh.SFTPClientFile, pending: Iterable[Future[T]]) -> None:
+def abandon[T](session: SftpClientSession, file: asyncssh.SFTPClientFile, pending: Iterable[Future[T]]) -> None:
     """Closes a file after its pending requests, and ignores errors."""
     for future in pending:
         with suppress(asyncssh.SFTPError, TransientError):

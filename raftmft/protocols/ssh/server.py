@@ -15,7 +15,7 @@ import logging
 import time
 from collections.abc import Awaitable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TypeVar, cast
+from typing import cast
 
 import asyncssh
 
@@ -44,7 +44,6 @@ from raftmft.wire.client_guesses import Guess
 from raftmft.wire.worker.logins import Proof, Verdict
 
 log = logging.getLogger(__name__)
-_Result = TypeVar("_Result")
 
 IDLE_S = 5.0
 """A draining worker ends sessions that have no open file and were silent this long. A reply takes less time."""
@@ -398,7 +397,7 @@ class SshServer(asyncssh.SSHServer):
         if self.key_verifier.refused is not None:
             self.key_verifier.refused = self.key_verifier.refused[0], NO_ANSWER
 
-    async def _from_node(self, answer: Awaitable[_Result]) -> _Result:
+    async def _from_node[Result](self, answer: Awaitable[Result]) -> Result:
         assert self._connection is not None
         with self._connection.awaiting_node():
             return await answer

@@ -17,7 +17,6 @@ from concurrent.futures import Future
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 import asyncssh
 
@@ -44,7 +43,6 @@ from raftmft.store.files import DIRECTORY_MODE, FILE_MODE
 from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
 
-T = TypeVar("T")
 MAX_PENDING_LISTINGS = 16
 MAX_ENTRIES = 500_000
 """For one directory."""
@@ -153,7 +151,7 @@ class SftpStorage:
     def _path(self, name: str) -> bytes:
         return posixpath.normpath(posixpath.join(self._server.path, name)).encode(errors="surrogateescape")
 
-    def _run(self, action: str, work: Callable[[SftpClientSession], T]) -> T:
+    def _run[T](self, action: str, work: Callable[[SftpClientSession], T]) -> T:
         def attempt() -> T:
             try:
                 return work(self._connected())

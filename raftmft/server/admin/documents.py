@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -29,7 +29,6 @@ from raftmft.server.documents.left_out import left_out
 from raftmft.server.documents.model import SECTIONS, export, schema
 from raftmft.server.impact.guard import ChangeGuard, enforce
 
-T = TypeVar("T")
 MAX_DOCUMENT_BYTES = 24 << 20
 _HASHES = Field("hashes", "flag", "include the users' password hashes in the export")
 
@@ -149,7 +148,7 @@ class DocumentsApi:
         )
         return report
 
-    async def _read(self, work: Callable[[StoredConfig], T]) -> T:
+    async def _read[T](self, work: Callable[[StoredConfig], T]) -> T:
         def read() -> T:
             with open_view(self._state.machine.path) as view:
                 return work(StoredConfig(view))

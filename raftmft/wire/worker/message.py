@@ -6,17 +6,14 @@ double the cost of creating one.
 
 from collections.abc import Callable
 from dataclasses import field
-from typing import ClassVar, Generic, TypeVar, dataclass_transform, get_args
+from typing import ClassVar, dataclass_transform, get_args
 
 from raftmft.errors import RaftmftError
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.codec import Codec, codec_of
 from raftmft.wire.worker.lanes import SESSIONS, Lane
 
-Reply = TypeVar("Reply", covariant=True)
-_Message = TypeVar("_Message", bound="WorkerMessage")
-
-_BY_NAME: dict[str, type["WorkerMessage"]] = {}
+_BY_NAME: dict[str, type[WorkerMessage]] = {}
 
 
 class UnknownOperation(RaftmftError):
@@ -40,7 +37,7 @@ class WorkerMessage:
     REPLY_CODEC: ClassVar[Codec]
 
 
-class WorkerRequest(WorkerMessage, Generic[Reply]):
+class WorkerRequest[Reply](WorkerMessage):
     """A message whose sender waits for a value of the type `Reply`, or for an error."""
 
     __slots__ = ()
@@ -53,12 +50,12 @@ class Notification(WorkerMessage):
 
 
 @dataclass_transform(field_specifiers=(field,))
-def message(name: str, lane: Lane = SESSIONS) -> Callable[[type[_Message]], type[_Message]]:
+def message[Message: WorkerMessage](name: str, lane: Lane = SESSIONS) -> Callable[[type[Message]], type[Message]]:
     """Turns a direct subclass of `WorkerRequest[...]` or `Notification` into a dataclass, and registers it under
     `name`.
     """
 
-    def define(declared: type[_Message]) -> type[_Message]:
+    def define(declared: type[Message]) -> type[Message]:
         if name in _BY_NAME:
             raise TypeError(f"two messages are named {name}")
         kind = unchanging(declared)

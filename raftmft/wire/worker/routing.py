@@ -5,16 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cache
 from inspect import getmembers_static, iscoroutinefunction
-from typing import Any, NamedTuple, TypeVar, get_args, get_type_hints
+from typing import Any, NamedTuple, get_args, get_type_hints
 
 from raftmft.wire.worker.message import UnknownOperation, WorkerMessage
 
 Handler = Callable[..., Any]
-_Handler = TypeVar("_Handler", bound=Handler)
 _MARK = "is_message_handler"
 
 
-def handles(method: _Handler) -> _Handler:
+def handles[Method: Handler](method: Method) -> Method:
     """Marks a method as the handler of the message class with which its last parameter is annotated.
 
     The method returns the reply, and may be async. In a node, a plain method may instead take a further parameter,

@@ -36,7 +36,7 @@ class Overwritten:
     version: int
 
     @staticmethod
-    def of(target: UploadTarget) -> "Overwritten":
+    def of(target: UploadTarget) -> Overwritten:
         """Returns what an inline upload overwrites."""
         return Overwritten(target.parent, target.name, target.file, target.base)
 

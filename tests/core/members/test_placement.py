@@ -188,7 +188,7 @@ def test_two_zones_share_three_copies_evenly():
     [([100] * 5, [""] * 5), ([0] * 5, "vwxyz"), ([100] * 5, "xxxyy"), ([1, 100, 400, 0, 100], [""] * 5)],
 )
 def test_a_member_knows_which_chunks_it_owns(weights, zones):
-    members = list(map(StorageMember, ["a", "a~2", "b", "c", "d"], weights, zones))
+    members = list(map(StorageMember, ["a", "a~2", "b", "c", "d"], weights, zones, strict=True))
     for replicas in (1, 3, 5):
         tests = {name: ownership(name, members, replicas) for name in ("a", "a~2", "b", "c", "d", "witness")}
         for chunk_id in many(50):

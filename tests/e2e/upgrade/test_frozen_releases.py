@@ -85,7 +85,7 @@ def only_fields_of(old, new):
     if isinstance(old, dict) and isinstance(new, dict):
         return {key: only_fields_of(old[key], new[key]) for key in old if key in new}
     if isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
-        return list(map(only_fields_of, old, new))
+        return list(map(only_fields_of, old, new, strict=False))
     return new
 
 

@@ -10,9 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
-T = TypeVar("T")
 Word = str | int | Path
 POLL_S = 1.0
 MAX_POLL_S = 6.0
@@ -83,7 +81,7 @@ def start_daemon(log: Path, *words: Word, cwd: Path | None = None) -> None:
         )
 
 
-def until(what: str, condition: Callable[[], T], timeout_s: float = 180) -> T:
+def until[T](what: str, condition: Callable[[], T], timeout_s: float = 180) -> T:
     """Returns the condition's first true value. Slow conditions, which start a program, are checked less often."""
     deadline = time.monotonic() + timeout_s
     while True:

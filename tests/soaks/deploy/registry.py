@@ -6,13 +6,12 @@ import importlib
 import pkgutil
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.soaks.deploy import scenarios
 from tests.soaks.deploy.commands import Unavailable
 from tests.soaks.deploy.work import Work
 
-F = TypeVar("F", bound=Callable[[Any], None])
 PLATFORMS = ("package", "systemd", "compose", "kubernetes")
 SECOND_DEPLOYMENT_ORDER = 50
 """Kubernetes has most scenarios, so those from this order on run at the same time, in a second deployment."""
@@ -39,7 +38,9 @@ class Scenario:
 _registered: list[Scenario] = []
 
 
-def scenario(*platforms: str, order: int = 50, prepare: Callable[[Work], object] | None = None) -> Callable[[F], F]:
+def scenario[F: Callable[[Any], None]](
+    *platforms: str, order: int = 50, prepare: Callable[[Work], object] | None = None
+) -> Callable[[F], F]:
     """Registers a function as the scenario PLATFORM.FUNCTION of each platform. Lower orders run first.
 
     The function runs inside the lab, and fails by raising. Under `compose` and `kubernetes` it gets its lane's

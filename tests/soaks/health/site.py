@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.soaks.health.plan import Plan
 from tests.support.cluster.harness import process_is_alive, wait_for
@@ -20,7 +20,6 @@ from tests.support.cluster.host_faults import HostFaults
 from tests.support.cluster.released import MixedCluster
 from tests.support.cluster.upload_load import UploadLoad
 
-T = TypeVar("T")
 SIZES = (1000, 70_000, 4096, 2_200_000, 70_000)
 """Files that are stored in the state, in one chunk, and in several."""
 LIMIT_S = 120.0
@@ -141,7 +140,7 @@ class Site(MixedCluster):
             self._restarts[name] += 1
             self.restart(name)
 
-    def wait(self, what: str, condition: Callable[[], T], limit_s: float = LIMIT_S) -> T:
+    def wait[T](self, what: str, condition: Callable[[], T], limit_s: float = LIMIT_S) -> T:
         """As `wait_for`, and supervises the nodes meanwhile."""
 
         def supervised() -> T:

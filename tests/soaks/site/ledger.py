@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from blake3 import blake3
 
@@ -132,8 +132,6 @@ class Milestone(Record):
     name: str
 
 
-AnyRecord = TypeVar("AnyRecord", bound=Record)
-AnyRequest = TypeVar("AnyRequest", bound=Request)
 KINDS = {kind.__name__: kind for kind in (Upload, Read, Listing, Deletion, Arrival, Naming, Revocation, Milestone)}
 
 
@@ -157,7 +155,7 @@ class Ledger:
         lines = map(json.loads, file.read_text().splitlines())
         return cls(records=(KINDS[line.pop("kind")](**line) for line in lines))
 
-    def all(self, kind: type[AnyRecord]) -> list[AnyRecord]:
+    def all[AnyRecord: Record](self, kind: type[AnyRecord]) -> list[AnyRecord]:
         """The records of a kind, in the order in which they began."""
         with self._lock:
             return sorted((one for one in self._records if isinstance(one, kind)), key=lambda one: one.began)
@@ -198,7 +196,7 @@ class Ledger:
         self._end(self._begin(Milestone(name=milestone)))
 
     @contextmanager
-    def _request(
+    def _request[AnyRequest: Request](
         self, kind: type[AnyRequest], account: str, protocol: str, path: str, **fields: Any
     ) -> Iterator[AnyRequest]:
         request = self._begin(kind(account=account, user=self.user_of(account), protocol=protocol, path=path, **fields))
@@ -207,7 +205,7 @@ class Ledger:
         finally:
             self._end(request)
 
-    def _begin(self, record: AnyRecord) -> AnyRecord:
+    def _begin[AnyRecord: Record](self, record: AnyRecord) -> AnyRecord:
         with self._lock:
             self._records.append(record)
         return record

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.small_files import connect
 from tests.support.worker.raw_client import RawSftp
 
-T = TypeVar("T")
 LOG_MESSAGES = """
 from raftmft.worker.link import LinkToNode
 
@@ -35,14 +34,14 @@ class Session:
         self._run = run
         self.sftp: RawSftp = run(connect(cluster, name))
 
-    def do(self, work: Awaitable[T]) -> T:
+    def do[T](self, work: Awaitable[T]) -> T:
         return self._run(work)
 
     def sent(self) -> list[str]:
         """The worker's messages so far, except the report of its load, which it sends once a second."""
         return [name for name in self._messages.read_text().split() if name != "load"]
 
-    def without_messages(self, work: Callable[[], Awaitable[T]]) -> T:
+    def without_messages[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Repeats the work until the worker has a lease for all of it, and returns the last result."""
 
         def attempt() -> list[T]:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from raftmft.cli.common.client import Client
 from raftmft.core.levels import LEVELS
@@ -22,13 +22,12 @@ from tests.support.process_tree import open_files
 from tests.support.suite import forked
 from tests.support.suite.forked import RAFTMFT
 
-T = TypeVar("T")
 SFTP = shutil.which("sftp")
 OPENSSH_ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
 """Makes glibc keep the buffers that `ssh` frees. Otherwise it takes about 2,000 page faults for each megabyte."""
 
 
-def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> T:
+def wait_for[T](what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> T:
     """The condition's first true value; AssertionError with `what` after the time. Where that is not promised it is
     long: machines differ.
     """
@@ -198,7 +197,7 @@ class Cluster:
             lambda: all(self.status(name).get("feature_level") == LEVELS[-1].number for name in self.names),
         )
 
-    def segments(self, name: str, look: Callable[[Path], T], pattern: str = "*.seg") -> Iterator[tuple[Path, T]]:
+    def segments[T](self, name: str, look: Callable[[Path], T], pattern: str = "*.seg") -> Iterator[tuple[Path, T]]:
         """Each segment of a node, and what `look` makes of it. A running node may delete one at any moment."""
         return read_existing(sorted((self.folder / name / "chunks").glob(pattern)), look)
 

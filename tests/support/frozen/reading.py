@@ -8,7 +8,7 @@ import stat
 import tarfile
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import asyncssh
 import requests
@@ -17,7 +17,6 @@ from raftmft.cli.common.client import Client
 from raftmft.node.host.settings import load
 from tests.support.cluster.hosts import Host, Hosts
 
-T = TypeVar("T")
 PASSWORD = "frozen tëst password"
 """Of all users and links, and the passphrase of the backups. Existing archives need it, so it cannot change."""
 KEY_USER = "bob"
@@ -65,7 +64,7 @@ class Node:
         assert response.ok, (path, response.status_code, response.text)
         return response
 
-    def sftp(self, user: str, action: Callable[[asyncssh.SFTPClient], Awaitable[T]]) -> T:
+    def sftp[T](self, user: str, action: Callable[[asyncssh.SFTPClient], Awaitable[T]]) -> T:
         """Runs an action in a new session, after verifying the host key."""
 
         async def session() -> T:

@@ -47,7 +47,7 @@ def machine(allowed: str = "", *members: object) -> Any:
 
 
 def job(name: bytes = b"a.csv", data: bytes = b"content", allowed: str = "127.0.0.1", **settings: Any) -> ActionJob:
-    async def content() -> AsyncGenerator[bytes, None]:
+    async def content() -> AsyncGenerator[bytes]:
         yield data
 
     async def write(*_: object) -> None:

@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import asyncssh
 
@@ -43,14 +43,13 @@ from raftmft.wire.worker.uploads import Base, Begun, Published, ReleaseUpload, R
 from tests.support.suite import forked
 from tests.support.worker import manifests
 
-T = TypeVar("T")
 CONTENT_KEYS = [b"k" * 32]
 CONNECTION_ENDED = (asyncssh.DisconnectError, asyncio.IncompleteReadError, BrokenPipeError, ConnectionResetError)
 """What a client raises depends on timing. `FakeNode.disconnects` asserts the reason."""
 Key = tuple[bytes, ...]
 
 
-def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> T:
+def wait_for[T](what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> T:
     """The condition's first true value; AssertionError with `what` after the time."""
     deadline = time.monotonic() + timeout_s
     while not (value := condition()):

@@ -147,7 +147,7 @@ class ChunkImport:
         files: Files,
         failed: dict[Path, str],
         on_index: Callable[[bytes, bytes], Awaitable[None]] | None = None,
-    ) -> AsyncGenerator[_Batch, None]:
+    ) -> AsyncGenerator[_Batch]:
         """Yields the data chunks of all files, up to MAX_IDS at a time. Skips the rest of a file that has failed."""
         batch = _Batch()
         for path, content in files.items():

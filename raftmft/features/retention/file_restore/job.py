@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import trio
 
@@ -41,7 +41,6 @@ START_LIMIT_S = 900.0
 """How long a plan waits to be started."""
 NOT_DELETED = "it was not deleted, because another step has failed; run the command again"
 _LAST_MS = 253_402_300_799_000  # the end of the year 9999, which a wrong clock can exceed
-_T = TypeVar("_T")
 
 
 class Services(NamedTuple):
@@ -149,7 +148,7 @@ class RestoreJob:
         assert isinstance(error, Exception)
         return contain(error, f"the restore of {self.request.path}")
 
-    async def _blocking(self, function: Callable[..., _T], *values: Any) -> _T:
+    async def _blocking[T](self, function: Callable[..., T], *values: Any) -> T:
         async with self._lock:
             return await trio.to_thread.run_sync(function, *values)
 

@@ -7,7 +7,6 @@ import sqlite3
 import tempfile
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -15,7 +14,6 @@ from raftmft.errors import RaftmftError
 
 MAX_IN_FLIGHT = 32
 """The number of commands or lookups that one restore has in flight. Clients' commands queue behind them."""
-_T = TypeVar("_T")
 
 
 def scratch_database(directory: Path) -> sqlite3.Connection:
@@ -32,7 +30,7 @@ def scratch_database(directory: Path) -> sqlite3.Connection:
     return db
 
 
-async def for_each(items: Iterable[_T], work: Callable[[_T], Awaitable[None]]) -> None:
+async def for_each[T](items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
     """Runs `work` on the items, MAX_IN_FLIGHT at a time.
 
     After a RaftmftError, no further item is started, and the error is raised when those in flight have ended.

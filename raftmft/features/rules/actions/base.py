@@ -28,7 +28,7 @@ from raftmft.text.placeholders import meaning_of
 
 Options = Mapping[str, str]
 Facts = Mapping[str, Any]
-File = tuple[Facts, Callable[[], AsyncGenerator[bytes, None]]]
+File = tuple[Facts, Callable[[], AsyncGenerator[bytes]]]
 PLACEHOLDERS = (
     "event",
     "key",
@@ -131,7 +131,7 @@ class ActionJob:
     facts: Facts
     machine: Machine
     settings: Settings
-    content: Callable[[], AsyncGenerator[bytes, None]]
+    content: Callable[[], AsyncGenerator[bytes]]
     write: Callable[[str, AsyncIterator[bytes]], Awaitable[None]]
     progress: str = ""
     save_progress: Callable[[str], Awaitable[None]] = _discard_progress
@@ -139,9 +139,9 @@ class ActionJob:
     transfers: Transfers | None = None
     endpoint: Callable[[str], Awaitable[Endpoint]] = _no_endpoint
     mailer: Mailer | None = None
-    listed: Callable[[], AsyncGenerator[File, None]] | None = None
+    listed: Callable[[], AsyncGenerator[File]] | None = None
 
-    async def files(self) -> AsyncGenerator[File, None]:
+    async def files(self) -> AsyncGenerator[File]:
         """Yields the facts and the content of each input file, except for a batch's marker."""
         if self.listed is None:
             yield self.facts, self.content

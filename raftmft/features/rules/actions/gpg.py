@@ -117,7 +117,7 @@ class Gpg:
     async def show_keys(self, option: str, text: str) -> list[Key]:
         """Lists the keys in the value of an option, without storing them or starting an agent. Raises Failed."""
 
-        async def armor() -> AsyncGenerator[bytes, None]:
+        async def armor() -> AsyncGenerator[bytes]:
             yield _key_blocks(text).encode()
 
         async with aclosing(armor()) as stdin:

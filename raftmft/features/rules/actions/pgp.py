@@ -92,7 +92,7 @@ async def _dearmor(gpg: Gpg, text: Reader, sink: Sink) -> None:
         has_output = True
         await sink(piece)
 
-    async def blocks() -> AsyncGenerator[bytes, None]:
+    async def blocks() -> AsyncGenerator[bytes]:
         yield b"\n"  # otherwise gpg may mistake the text for binary data
         while block := await text.read():
             yield block

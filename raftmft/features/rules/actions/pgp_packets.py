@@ -134,7 +134,7 @@ class EncryptedMessage:
         self._source = source
         self.is_protected = True
 
-    async def packets(self) -> AsyncGenerator[bytes, None]:
+    async def packets(self) -> AsyncGenerator[bytes]:
         """Yields the session keys and the one encrypted packet. The last piece is withheld until it is certain that
         nothing follows. Raises MalformedMessage.
         """

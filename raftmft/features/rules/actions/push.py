@@ -205,7 +205,7 @@ class _Link:
             await self.save(self._latest)
 
 
-async def _next_piece(content: AsyncGenerator[bytes, None]) -> bytes:
+async def _next_piece(content: AsyncGenerator[bytes]) -> bytes:
     async for piece in content:
         if piece:
             return piece

@@ -185,7 +185,7 @@ class As2Push:
             await trio.sleep(COMMIT_AGAIN_S)
 
 
-async def _twice(job: ActionJob) -> AsyncGenerator[bytes, None]:
+async def _twice(job: ActionJob) -> AsyncGenerator[bytes]:
     for _ in range(2):
         async with aclosing(job.content()) as pieces:
             async for piece in pieces:

@@ -92,10 +92,10 @@ class ZipEntry:
 class ZipReader:
     """An archive of `size` bytes. `chunks(n)` yields its chunks from the n-th on. All methods raise BadArchive."""
 
-    def __init__(self, chunks: Callable[[int], AsyncGenerator[bytes, None]], size: int) -> None:
+    def __init__(self, chunks: Callable[[int], AsyncGenerator[bytes]], size: int) -> None:
         self._chunks = chunks
         self._size = size
-        self._stream: AsyncGenerator[bytes, None] | None = None
+        self._stream: AsyncGenerator[bytes] | None = None
         self._next = -1
         self._password = b""
         self._recent: dict[int, bytes] = {}
@@ -125,7 +125,7 @@ class ZipReader:
             entry.end, start = start, entry.offset
         return entries
 
-    async def read(self, entry: ZipEntry) -> AsyncGenerator[bytes, None]:
+    async def read(self, entry: ZipEntry) -> AsyncGenerator[bytes]:
         """Yields an entry's content in pieces of at most a chunk. It is intact only if the iteration ends normally."""
         signature, name_bytes, extra_bytes = _LOCAL.unpack(await self._read(entry.offset, _LOCAL.size))
         name = await self._read(entry.offset + _LOCAL.size, name_bytes)
@@ -160,7 +160,7 @@ class ZipReader:
         if size != entry.size or entry.crc not in (crc, None):
             raise _damaged(f"{entry.shown} has a wrong {'checksum' if size == entry.size else 'size'}")
 
-    async def _decrypted(self, entry: ZipEntry, position: int, end: int) -> AsyncGenerator[bytes, None]:
+    async def _decrypted(self, entry: ZipEntry, position: int, end: int) -> AsyncGenerator[bytes]:
         """Yields an entry's compressed data. If that is encrypted, it is authenticated after the last piece."""
         aes = None
         if entry.salt_bytes:

@@ -65,7 +65,7 @@ class ReportsApi:
         transfers: Transfers,
         reader: AuditReader,
         key: Callable[[str], Awaitable[Ed25519PrivateKey]],
-        read: Callable[[Manifest], AsyncGenerator[bytes, None]],
+        read: Callable[[Manifest], AsyncGenerator[bytes]],
     ) -> None:
         self._machine = state.machine
         self._transfers = transfers

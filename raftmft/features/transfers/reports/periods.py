@@ -65,7 +65,7 @@ def period_of(kind: str, zone_name: str, now_ms: int, day: str = "") -> ReportPe
     dates = [first + timedelta(days=number) for number in range(length + 1)]
     # If a clock change skips midnight, this is the time of the change. If it repeats midnight, it is the first one.
     starts = [int(datetime(one.year, one.month, one.day, tzinfo=zone).timestamp()) * 1000 for one in dates]
-    return ReportPeriod(kind, zone, list(map(Day, dates, starts, starts[1:])), starts[-1] <= now_ms)
+    return ReportPeriod(kind, zone, list(map(Day, dates, starts, starts[1:], strict=False)), starts[-1] <= now_ms)
 
 
 def _extent(kind: str, day: date) -> tuple[date, int]:

@@ -12,7 +12,6 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import wait
-from typing import TypeVar
 
 from raftmft.errors import NotApplied
 from raftmft.node.auth.directory.entries import BindRefused
@@ -20,14 +19,13 @@ from raftmft.outbound import dialer, resolver
 from raftmft.text.addresses import address_text
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 MAX_FAILED = 1024
 _failed_s: dict[tuple[str, int], float] = {}
 _lock = threading.Lock()
 
 
-def in_turn(host: str, port: int, deadline_s: float, attempt: Callable[[str, float], T]) -> T:
+def in_turn[T](host: str, port: int, deadline_s: float, attempt: Callable[[str, float], T]) -> T:
     """Returns the first result of `attempt(address, first_answer_by_s)`, or raises NotApplied. It blocks.
 
     Times are those of `time.monotonic`.

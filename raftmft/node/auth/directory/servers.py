@@ -19,7 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from hmac import compare_digest
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import trio
 from argon2.low_level import Type, hash_secret_raw
@@ -31,7 +31,6 @@ from raftmft.node.auth.directory.model import Directory
 from raftmft.node.keys.verified_passwords import VerifiedPasswords
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 MAX_ASKING = 16
 MAX_THREADS = 2 * MAX_ASKING
@@ -253,7 +252,7 @@ def _is_current(entry: LdapEntry) -> bool:
     return bool(entry.problem) or time.time() < entry.expires_s
 
 
-class _Cache(Generic[T]):
+class _Cache[T]:
     def __init__(self) -> None:
         self._kept: dict[str, tuple[T, float]] = {}
 

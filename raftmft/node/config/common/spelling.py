@@ -6,7 +6,6 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import TypeVar
 from zoneinfo import ZoneInfo
 
 from raftmft.core.identity.access import rights
@@ -22,7 +21,6 @@ from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of, moment_of, size_of
 from raftmft.text.display import clipped
 
-T = TypeVar("T")
 FLAGS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
 NO_LIMIT = ("", "none", "never", "unlimited")
 _PERIODS = {"off": 0, "none": 0, "forever": FOREVER_S}
@@ -140,7 +138,7 @@ def links_of(text: str) -> str:
     return ",".join(kind for kind in ("share", "request") if words & {kind, "all"})
 
 
-def or_no_limit(read: Callable[[str], T], no_limit: T) -> Callable[[str], T]:
+def or_no_limit[T](read: Callable[[str], T], no_limit: T) -> Callable[[str], T]:
     """Extends a reader, so that words like "none" and "unlimited" give `no_limit`."""
     return lambda text: no_limit if text.lower() in NO_LIMIT else read(text)
 

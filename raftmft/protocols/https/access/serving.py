@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from raftmft.core.identity.credentials.password_policy import CANNOT_CHANGE, MUST_CHANGE
 from raftmft.core.outcome import Code
@@ -22,7 +21,6 @@ NO_CREDENTIAL = "log in with a user name and password (Basic), or with an API ke
 UNDECIDED = "logging in is not possible at the moment; try again later"
 _SESSION_ENDED = (Code.NO_SESSION, Code.STALE_EPOCH, Code.DISABLED)
 _RETRY_SOON = {"retry-after": "1"}
-_Result = TypeVar("_Result")
 
 
 class Access:
@@ -38,12 +36,12 @@ class Access:
         ticket = request.cookie(SIGN_IN_COOKIE)
         return Credential(SIGN_IN, "", ticket) if ticket and ticket.isascii() else None
 
-    async def serve(
+    async def serve[Result](
         self,
         request: HttpRequest,
-        work: Callable[[FileSession], Awaitable[_Result]],
+        work: Callable[[FileSession], Awaitable[Result]],
         credential: Credential | None = None,
-    ) -> _Result:
+    ) -> Result:
         """Returns `await work(files)`, where `files` belongs to this request alone and is closed afterwards.
 
         `credential` replaces the one that the request presents, and the caller is then responsible for CSRF checks.
@@ -68,9 +66,9 @@ class Access:
             raise HttpError(403, "requests from other web sites are refused", "permission")
         return credential
 
-    async def _serve_once(
-        self, request: HttpRequest, work: Callable[[FileSession], Awaitable[_Result]], credential: Credential
-    ) -> _Result:
+    async def _serve_once[Result](
+        self, request: HttpRequest, work: Callable[[FileSession], Awaitable[Result]], credential: Credential
+    ) -> Result:
         session, files = await self._begin(request, credential)
         request.is_authenticated = True
         request.on_abort(files.connection_lost)

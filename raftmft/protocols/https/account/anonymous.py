@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftmft.errors import RaftmftError
 from raftmft.protocols.https.account.answers import ask
 from raftmft.protocols.https.common.errors import RETRY_AFTER
-from raftmft.protocols.https.common.site import Reply, Site
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.http.messages import HttpError, HttpRequest
 from raftmft.protocols.login_queue import turn
 from raftmft.wire.fair_queue import FairQueue
@@ -26,7 +26,7 @@ class AnonymousRequests:
         self._site = site
         self._queue = FairQueue(PLACES, PLACES_OF_ADDRESS)
 
-    async def ask(self, request: HttpRequest, question: message.WorkerRequest[Reply]) -> Reply:
+    async def ask[Reply](self, request: HttpRequest, question: message.WorkerRequest[Reply]) -> Reply:
         """Returns the node's reply. Raises HttpError."""
         try:
             if question.NAME == SignInByPassword.NAME:

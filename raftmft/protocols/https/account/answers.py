@@ -7,7 +7,7 @@ from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.protocols.https.access import SIGN_IN_COOKIE
 from raftmft.protocols.https.common.errors import RETRY_AFTER
-from raftmft.protocols.https.common.site import Reply, Site
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.http.messages import HttpError
 from raftmft.text.wording import reworded
 from raftmft.wire.worker.accounts import MUST_ENROLL, OIDC_LIMIT_S, WRONG_CODE, WRONG_PASSWORD
@@ -34,7 +34,7 @@ _ERRORS: dict[str, tuple[int, str]] = {
 _HEADERS = {401: {"www-authenticate": 'Bearer realm="raftmft"'}, 429: RETRY_AFTER, 503: RETRY_AFTER}
 
 
-async def ask(site: Site, message: WorkerRequest[Reply]) -> Reply:
+async def ask[Reply](site: Site, message: WorkerRequest[Reply]) -> Reply:
     """Returns the node's reply. Raises HttpError if the node refuses, or a RaftmftError that is not about accounts."""
     try:
         return await site.ask(message)

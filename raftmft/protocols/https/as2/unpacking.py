@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import lru_cache
-from typing import TypeVar
 
 from raftmft.as2.algorithms import KeyPair
 from raftmft.as2.certificates import load_certificate
@@ -34,14 +33,13 @@ STEP_BYTES = 1 << 20
 MAX_RESERVED_AHEAD_BYTES = 16 << 20
 MAX_CACHED_KEYS = 64
 
-_Result = TypeVar("_Result")
 _numbers = itertools.count()
 _load_key = lru_cache(MAX_CACHED_KEYS)(KeyPair.load)
 
 
 def keys_of(agreement: Agreement) -> list[KeyPair]:
     """Returns our key pairs, beginning with the active one."""
-    return list(map(_load_key, agreement.our_certificates, agreement.our_keys))
+    return list(map(_load_key, agreement.our_certificates, agreement.our_keys, strict=False))
 
 
 class FairThreads:
@@ -51,7 +49,7 @@ class FairThreads:
         self._threads = ThreadPoolExecutor(THREADS, "as2")
         self._queue = FairQueue(THREADS, 1)
 
-    async def run(self, address: str, work: Callable[[], _Result]) -> _Result:
+    async def run[Result](self, address: str, work: Callable[[], Result]) -> Result:
         """Returns the result of `work`. Raises Overloaded."""
         async with turn(self._queue, address):
             return await asyncio.get_running_loop().run_in_executor(self._threads, work)

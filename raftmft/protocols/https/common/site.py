@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.access import Access
 from raftmft.wire.worker.message import WorkerRequest
-
-Reply = TypeVar("Reply")
 
 
 class Site:
@@ -18,6 +14,6 @@ class Site:
         self.host = host
         self.access = Access(host)
 
-    async def ask(self, message: WorkerRequest[Reply]) -> Reply:
+    async def ask[Reply](self, message: WorkerRequest[Reply]) -> Reply:
         """Returns the node's reply. Raises Refused or another RaftmftError."""
         return await self.host.ask(message)

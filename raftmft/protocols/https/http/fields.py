@@ -9,7 +9,7 @@ import dataclasses
 import json
 from functools import cache
 from types import NoneType, UnionType
-from typing import Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
 
 from raftmft.protocols.https.http.responses import HttpError
 from raftmft.text.display import clipped
@@ -21,8 +21,6 @@ _TYPES: dict[type, tuple[str, dict[str, Any]]] = {
     int: ("a whole number", {"type": "integer", "minimum": -MAX_INTEGER, "maximum": MAX_INTEGER}),
     list: ("a list of texts", {"type": "array", "items": {"type": "string"}}),
 }
-
-Record = TypeVar("Record")
 
 
 class _Field(NamedTuple):
@@ -43,7 +41,7 @@ def _fields_of(record: Any) -> dict[str, _Field]:
     return found
 
 
-def read_record(record: type[Record], body: bytes) -> Record:
+def read_record[Record](record: type[Record], body: bytes) -> Record:
     """Returns the dataclass that a JSON body describes. An empty body is an empty object. Raises HttpError."""
     try:
         given = json.loads(body or b"{}")

@@ -14,7 +14,7 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.bodies import Body, BodyCut, Input
-from raftmft.protocols.https.http.fields import Record, read_record
+from raftmft.protocols.https.http.fields import read_record
 from raftmft.protocols.https.http.heads import Head, checked_path, parse_query
 from raftmft.protocols.https.http.replies import HttpReply
 from raftmft.protocols.https.http.responses import Headers, HttpError, Response, encode_head, has_body, json_response
@@ -177,7 +177,7 @@ class HttpRequest:
             body += piece
         raise HttpError(413, f"the body of this request may have at most {most_bytes} bytes", "limit")
 
-    async def json(self, record: type[Record]) -> Record:
+    async def json[Record](self, record: type[Record]) -> Record:
         """Reads the body into a dataclass (fields.py). Raises HttpError or BodyCut."""
         return read_record(record, await self.read_all())
 

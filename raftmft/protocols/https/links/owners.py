@@ -18,7 +18,7 @@ from raftmft.immutable import immutable
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.errors import RETRY_AFTER
 from raftmft.protocols.https.common.openapi import BOOLEAN, INTEGER, TEXT, TIME, array_of, nullable, object_of
-from raftmft.protocols.https.common.site import Reply, Site
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.files.formats import flag, number, text_of
 from raftmft.protocols.https.http.heads import checked_path, decode_path
 from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
@@ -290,7 +290,7 @@ async def _create(site: Site, request: HttpRequest, files: FileSession) -> Respo
     return json_response({**_shown(created.link), "url": url, "token": created.token}, 201)
 
 
-async def ask_about_draft(site: Site, message: WorkerRequest[Reply]) -> Reply:
+async def ask_about_draft[Reply](site: Site, message: WorkerRequest[Reply]) -> Reply:
     """Like `Site.ask`, with the error codes that only drafts have."""
     try:
         return await site.ask(message)

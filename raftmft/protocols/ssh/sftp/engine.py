@@ -28,7 +28,6 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
-from typing import TypeVar
 
 from raftmft import traces
 from raftmft.errors import NoQuorum, OutcomeUnknown
@@ -59,7 +58,6 @@ _NAMES = {
     ).split()
 }
 """The names of the request types that share a class."""
-_Reply = TypeVar("_Reply", bound=Buffers | DataReply | StoredWrite)
 
 
 class SftpEngine:
@@ -293,7 +291,9 @@ class SftpEngine:
         for task in self._background:
             task.cancel()
 
-    async def _outcome(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:
+    async def _outcome[Reply: Buffers | DataReply | StoredWrite](
+        self, request: p.Request, work: Coroutine[object, None, Reply]
+    ) -> Reply | Buffers:
         began_s = time.monotonic() if self._queue else 0.0
         try:
             return await (work if traces.tracer is None else self._traced(request, work))
@@ -327,7 +327,9 @@ class SftpEngine:
         )
         return [p.status_reply(request.id, status.FAILURE, "internal error; see the server's log")]
 
-    async def _traced(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:
+    async def _traced[Reply: Buffers | DataReply | StoredWrite](
+        self, request: p.Request, work: Coroutine[object, None, Reply]
+    ) -> Reply | Buffers:
         with traces.span(_span_name(request), **self._operations.about):
             try:
                 return await work

@@ -97,7 +97,7 @@ async def test_child_processes_are_killed_when_the_program_exits_or_is_cancelled
 
 
 async def test_a_program_never_sees_end_of_file_on_incomplete_input(tmp_path: Path) -> None:
-    async def torn() -> AsyncGenerator[bytes, None]:
+    async def torn() -> AsyncGenerator[bytes]:
         yield bytes(1 << 20)
         raise Failed("a chunk is away")
 

@@ -51,7 +51,7 @@ class Event:
             if self.saves_progress:
                 self.commits.append(text)
 
-        async def content() -> AsyncGenerator[bytes, None]:
+        async def content() -> AsyncGenerator[bytes]:
             for start in range(0, len(self.data), 1 << 20):
                 yield self.data[start : start + (1 << 20)]
 
@@ -98,7 +98,7 @@ def partner(listen: Any, tmp_path: Path) -> dict[str, str]:
 
 
 async def test_repeated_attempts_deliver_exactly_one_complete_file(partner: dict[str, str], tmp_path: Path) -> None:
-    async def torn() -> AsyncGenerator[bytes, None]:
+    async def torn() -> AsyncGenerator[bytes]:
         yield data
         raise Failed("a chunk is away")
 
@@ -308,7 +308,7 @@ async def test_an_old_file_that_survived_a_cut_overwrite_is_not_continued(remote
 @pytest.mark.soak
 @pytest.mark.parametrize("failing", ["content", "save_progress"])
 async def test_a_file_is_not_closed_after_an_error_in_the_cluster(remote: Partner, failing: str) -> None:
-    async def content() -> AsyncGenerator[bytes, None]:
+    async def content() -> AsyncGenerator[bytes]:
         yield LARGE[:CUT_BYTES]
         raise RaftmftError("a chunk is missing")
 

@@ -159,7 +159,7 @@ async def test_a_refused_login_is_distinguished_from_other_failures(each_partner
 
 
 async def test_a_cancelled_push_ends_its_session(remote: Partner, line: ServerLine) -> None:
-    async def content() -> AsyncGenerator[bytes, None]:
+    async def content() -> AsyncGenerator[bytes]:
         yield b"part"
         timeout.cancel()
         await trio.sleep_forever()

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class Findings:
@@ -31,7 +28,7 @@ class Findings:
 NO_EVIDENCE = "the run had no"
 
 
-def grouped(items: Iterable[T], key: Callable[[T], Hashable]) -> defaultdict[Hashable, list[T]]:
+def grouped[T](items: Iterable[T], key: Callable[[T], Hashable]) -> defaultdict[Hashable, list[T]]:
     groups = defaultdict(list)
     for item in items:
         groups[key(item)].append(item)
