@@ -15,7 +15,7 @@ from typing import Any
 
 from raftmft.cli.common.client import Client
 from tests.soaks.health.plan import Plan
-from tests.soaks.health.site import LIMIT_S, Site, T
+from tests.soaks.health.site import LIMIT_S, Site
 from tests.support.clients import https
 from tests.support.cluster import host_faults
 from tests.support.cluster.gateways import HOST, Gateway
@@ -102,7 +102,7 @@ class Hosts(Site):
 
     admin = run
 
-    def wait(self, what: str, condition: Callable[[], T], limit_s: float = COMMAND_LIMIT_S) -> T:
+    def wait[T](self, what: str, condition: Callable[[], T], limit_s: float = COMMAND_LIMIT_S) -> T:
         return super().wait(what, condition, limit_s)
 
     def wait_ready(self, *names: str) -> None:
