@@ -1,11 +1,7 @@
-"""An SSH channel whose window limits the data that was received but not yet read.
+"""An SSH channel for the fast path, whose window counts against the worker's memory budget.
 
-asyncssh restores the whole window whenever one piece is read, although the rest is still in memory. A client that
-sends faster than its uploads are stored could therefore queue megabytes at each pause, without limit. This channel
-counts the waiting bytes against the window.
-
-asyncssh also copies data five times if it has to wait for the client's window, which is the normal case in a download,
-and then sends each packet with its own system call. This channel sends views of the waiting data.
+asyncssh copies data five times if it has to wait for the client's window, which is the normal case in a download, and
+then sends each packet with its own system call. This channel sends views of the waiting data.
 """
 
 from __future__ import annotations
@@ -40,9 +36,9 @@ def assert_patched_names() -> None:
     """Raises AssertionError if the asyncssh internals that this module relies on have changed."""
     source = inspect.getsource(asyncssh.channel)
     for line in (
-        "self._recv_buf.append((data, datatype))",
-        "self._deliver_data(*self._recv_buf.popleft())",
-        "self._recv_window < self._init_recv_window / 2",
+        "self._recv_buf_len += len(data)",
+        "unread = self._recv_window + self._recv_buf_len",
+        "unread < self._init_recv_window / 2",
         "self._recv_paused: Union[bool, str] = 'starting'",
         "self._session.data_received(decoded_data, datatype)",
         "self._send_window += adjust",
@@ -62,7 +58,6 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
     _conn: Any
     _send_buf: deque[tuple[Any, asyncssh.DataType]]
     _session: Any
-    _waiting_bytes = 0
     _budget: WorkerBudget | None = None
 
     @classmethod
@@ -87,19 +82,8 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
 
     def _accept_data(self, data: Any, datatype: Any = None) -> None:
         super()._accept_data(data, datatype)
-        if self._recv_buf and self._send_state not in ("close_pending", "closed"):  # otherwise delivered or discarded
-            self._waiting_bytes += len(data)
-            if self._recv_paused == "starting" and self._waiting_bytes > EARLY_BYTES:
-                raise asyncssh.ProtocolError("Received data before a subsystem was requested")
-
-    def _deliver_data(self, data: bytes, datatype: Any) -> None:
-        # If the buffer is empty, this piece has just arrived and was never counted. Otherwise it is the oldest piece.
-        waiting = self._waiting_bytes = self._waiting_bytes - len(data) if self._recv_buf else 0
-        self._recv_window += waiting
-        try:
-            super()._deliver_data(data, datatype)
-        finally:
-            self._recv_window -= waiting
+        if self._recv_paused == "starting" and self._recv_buf_len > EARLY_BYTES:
+            raise asyncssh.ProtocolError("Received data before a subsystem was requested")
 
     def take(self, pieces: list[memoryview], size: int, adjustment: int, has_more_input: bool) -> int:
         """Accepts `size` bytes of data and a window adjustment as asyncssh would.
@@ -117,6 +101,7 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
         if self._recv_paused or self._send_state != "open" or self._session is None:
             self._accept_data(b"".join(pieces))  # the copy uses only as much memory as the window counts
             return 0
+        # No data is waiting unless reading is paused, so the whole window may be restored.
         self._recv_window -= size
         if 2 * self._recv_window < self._init_recv_window:
             self.send_packet(MSG_CHANNEL_WINDOW_ADJUST, UInt32(self._init_recv_window - self._recv_window))

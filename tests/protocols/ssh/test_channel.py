@@ -102,7 +102,7 @@ def test_buffered_data_never_exceeds_the_window(piece_bytes: int, total_bytes: i
     assert reader.most_pieces <= 2 * WINDOW // MAX_MERGE_LEN + 1
 
 
-def test_unpatched_asyncssh_buffers_more_than_the_window() -> None:
-    """Once this fails, asyncssh was mended, and WindowedChannel can go."""
+def test_asyncssh_itself_buffers_no_more_than_the_window() -> None:
+    """WindowedChannel relies on this while reading is paused."""
     reader, _ = asyncio.run(send(asyncssh.SSHServerChannel, 32 << 10))
-    assert reader.most_bytes > 2 * WINDOW
+    assert reader.most_bytes <= WINDOW
