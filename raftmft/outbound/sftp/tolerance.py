@@ -92,7 +92,7 @@ def accept_any_prompt(connection: Any) -> None:
 
 
 async def start_sftp(connection: asyncssh.SSHClientConnection) -> asyncssh.SFTPClient:
-    """Like `connection.start_sftp_client`."""
+    """Like `connection.start_sftp_client`, but after an error the caller must close the connection."""
     writer, reader, _ = await connection.open_session(subsystem="sftp", encoding=None)
     handler = _Handler(asyncio.get_running_loop(), DECODE_ERRORS, reader, writer, _SFTP_VERSION)
     await handler.start()

@@ -2,6 +2,10 @@
 
 asyncssh copies data five times if it has to wait for the client's window, which is the normal case in a download, and
 then sends each packet with its own system call. This channel sends views of the waiting data.
+
+It does not call the connection's `must_wait_to_send`, with which asyncssh keeps data in the channel while 16 MiB are
+deferred. Packets are deferred only for a key exchange, during which sessions start no request (`is_clear` in
+server.py). Waiting would therefore only keep the same replies in another buffer.
 """
 
 from __future__ import annotations

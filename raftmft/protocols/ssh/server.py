@@ -150,7 +150,7 @@ class SshConnection(GcmPreferringConnection):
         window: int = WINDOW_BYTES,
         max_pktsize: int = MAX_PKTSIZE,
     ) -> WindowedChannel:
-        """Creates a binary channel without a terminal that enforces its window."""
+        """Creates a binary channel without a terminal, whose window counts against the worker's budget."""
         self._update_recv_pktlen(max_pktsize)
         return WindowedChannel.of(self, self._loop, errors, window, max_pktsize, self.budget)
 
@@ -219,7 +219,7 @@ class SshServer(asyncssh.SSHServer):
         self._engines: set[Serving] = set()
         self._active_s = time.monotonic()
         self.session: UserSession | None = None
-        self.begin_auth("")
+        self.begin_auth("")  # connection_lost reads the login state even if the client never requests a login
 
     # --- asyncssh.SSHServer ----------------------------------------------------------------------
     def connection_made(self, conn: asyncssh.SSHServerConnection) -> None:

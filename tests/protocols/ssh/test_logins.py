@@ -85,6 +85,8 @@ def test_openssh_with_a_password(node: FakeNode, tmp_path: Path) -> None:
         ("anna", {"password": "wrong", "client_keys": None}),
         ("nobody", {"password": "anna-secret", "client_keys": None}),
         ("nobody", {}),
+        ("", {"password": "anna-secret", "client_keys": None}),
+        ("", {}),
         ("anna", {"client_keys": [asyncssh.generate_private_key("ssh-ed25519")]}),
         ("anna", {"client_keys": None}),
     ],
