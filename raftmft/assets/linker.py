@@ -3,6 +3,9 @@
 Each module becomes a function that runs after those that it imports, and that returns its exports. Only `import` and
 `export` statements at the beginning of a line are rewritten, so no JavaScript parser is needed. Imports are copies
 instead of live bindings. What would make that difference visible is refused: cycles, `export let` and `export var`.
+
+A file that ends in `.mjs` is a minified library. Its imports, which come first, and its list of exports, which comes
+last, are moved to lines of their own. It imports the package NAME from the file NAME.mjs in its own directory.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ _STATEMENT = re.compile(
     re.MULTILINE | re.VERBOSE,
 )
 _UNSUPPORTED = re.compile(r"^(?:import|export)\b.*|\bimport(?:\(|\.meta).*", re.MULTILINE)
+_MINIFIED_IMPORT = re.compile(r'import(?P<names>\{[^}]*\})from"(?P<package>[\w-]+)";')
+_MINIFIED_EXPORT = re.compile(r"(?<=[;}])export(?P<names>\{[^}]*\});\s*(?://.*\s*)?\Z")
 
 
 def link(files: Mapping[str, bytes], entry: str) -> str:
@@ -47,6 +52,8 @@ class _Linker:
         if path in importers or path not in self._files:
             raise ValueError(f"{' imports '.join(chain)}, which is {'a cycle' if path in importers else 'missing'}")
         source = self._files[path].decode()
+        if path.endswith(".mjs"):
+            source = _expand_minified(path, source)
         imports: dict[str, str] = {}  # the expression for each name
         exports: dict[str, str] = {}
         for statement in _STATEMENT.finditer(source):
@@ -83,6 +90,19 @@ class _Linker:
         if missing := set(names.values()).difference(self._exports[path]):
             raise ValueError(f"{chain[-1]} imports {', '.join(sorted(missing))}, which {path} does not export")
         return {alias: f"{_reference(path)}.{name}" for alias, name in names.items()}
+
+
+def _expand_minified(path: str, source: str) -> str:
+    """Returns a minified library with its `import` and `export` statements in the form that `_STATEMENT` matches."""
+    lines = []
+    start = 0
+    while imported := _MINIFIED_IMPORT.match(source, start):
+        lines.append(f'import {imported["names"]} from "./{imported["package"]}.mjs";')
+        start = imported.end()
+    exported = _MINIFIED_EXPORT.search(source, start)
+    if not exported:
+        raise ValueError(f"{path} does not end with a list of exports")
+    return "\n".join([*lines, source[start : exported.start()], f"export {exported['names']};"])
 
 
 def _reference(path: str) -> str:

@@ -20,6 +20,7 @@ BUNDLE = "bundle.js"
 MEDIA_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
+    ".mjs": "text/javascript; charset=utf-8",
     ".css": "text/css; charset=utf-8",
     ".svg": "image/svg+xml",
     ".txt": "text/plain; charset=utf-8",
@@ -97,18 +98,19 @@ def _page(template: str, loader: str, policy: str) -> Asset:
 
 def _bundle(name: str, template: str, sources: Mapping[str, bytes], prepare: str) -> str:
     styles = [sources[path].decode() for path in _STYLE.findall(template)]
-    libraries = [_SOURCE_MAP.sub("", sources[path].decode()) + ";" for path in _LIBRARY.findall(template)]
-    return "\n".join(
+    libraries = [sources[path].decode() + "\n;" for path in _LIBRARY.findall(template)]
+    script = "\n".join(
         [
             "export const $modules = {};",
             f"{{\n{prepare}preparePage({json.dumps(name)}, {json.dumps(styles)});\n}}",
-            # The libraries are classic scripts, in which `this` is the window.
+            # The libraries that the page names are classic scripts, in which `this` is the window.
             "(function () {",
             *libraries,
             link(sources, "main.js"),
             "}).call(globalThis);\n",
         ]
     )
+    return _SOURCE_MAP.sub("", script)
 
 
 def _asset(path: str, body: bytes, headers: Mapping[str, str] | None = None, compressed: Asset | None = None) -> Asset:

@@ -26,7 +26,9 @@ function Chart({ live: { members, samples }, what, column }) {
   const names = Object.keys(members).sort();
   useEffect(() => {
     const [element, made] = [box.current, new uPlot(options(names, ...CHARTS[what]), null, box.current)];
-    const watch = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height: HEIGHT }));
+    // The observer also reports the removal of the element, which precedes the clean-up.
+    const resize = () => element.isConnected && made.setSize({ width: element.clientWidth, height: HEIGHT });
+    const watch = new ResizeObserver(resize);
     watch.observe(element);
     plot.current = made;
     return () => {

@@ -24,3 +24,7 @@ def test_the_bundle_is_compressed_for_clients_that_accept_it(accepted, is_compre
     _, body, headers = bundle.reply({"accept-encoding": accepted})
     assert ("content-encoding" in headers) == is_compressed and headers["vary"] == "accept-encoding"
     assert (gzip.decompress(body) if is_compressed else body) == bundle.body
+
+
+def test_the_bundle_names_no_source_map_because_none_is_served():
+    assert b"sourceMappingURL" not in static_files().static[BUNDLE].body

@@ -56,6 +56,21 @@ def test_every_control_starts_with_the_current_value_and_offers_only_valid_choic
             assert value in [OPTIONS[key].parse(choice) for choice in choices or ("on", "off")], key
 
 
+def test_a_choice_keeps_its_value_when_the_browser_translates_its_text(page):
+    visit(page, "documents")
+    value = page.evaluate(
+        """async () => {
+      const { "preact.js": { html, render }, "forms/input.js": { Input } } =
+        (await import("/static/bundle.js")).$modules;
+      const form = document.createElement("form");
+      render(html`<${Input} name="group" choices=${["suppliers"]} />`, form);
+      form.querySelector("option").textContent = "Lieferanten";
+      return form.group.value;
+    }"""
+    )
+    assert value == "suppliers"
+
+
 @pytest.mark.parametrize(
     ("key", "fields", "value", "shown"),
     [

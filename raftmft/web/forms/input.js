@@ -29,13 +29,20 @@ export const hintOf = (id, hint) => hint && html`<small id="${id}-hint">${hint}<
 export const attributesOf = (id, hint) =>
   ({ id, "aria-describedby": hint ? `${id}-hint` : null, autocomplete: "off", spellcheck: false });
 
+/**
+ * The `ref` of an <option>. Preact omits the attribute `value` if it equals the text, so a browser that translates the
+ * page would change the value too.
+ */
+export const pinValue = (option) => option?.setAttribute("value", option.value);
+
 /** A labeled input. `choices` makes it a drop-down list, `offers` suggests values, and `words` labels both. */
 export function Input({
   name, label = T.labels[name], hint = T.hints[name], type = "text", choices, offers, value, words = word, ...rest
 }) {
   const id = useId();
   const all = { ...attributesOf(id, hint), name, ...rest };
-  const option = (one) => html`<option value=${one} defaultSelected=${one === value}>${words(one)}</option>`;
+  const option = (one) => html`
+    <option ref=${pinValue} value=${one} defaultSelected=${one === value}>${words(one)}</option>`;
   const control = choices ? html`<select ...${all}>${choices.map(option)}</select>`
     : type === "lines" ? html`<textarea rows="3" defaultValue=${value} ...${all} />`
     : type === "checkbox" ? html`<input type="checkbox" defaultChecked=${value} ...${all} />`

@@ -87,7 +87,7 @@ function Editor({ schema, rule, onReload }) {
       end.abort();
     };
   }, [name, fields, cards]);
-  useEffect(() => {
+  useLayoutEffect(() => { // the listeners must not outlive the form
     if (!isEdited) return undefined;
     const end = new AbortController();
     const leaves = ({ target }) => target.closest("a[href^='#/']") && !form.current.contains(target);

@@ -2,6 +2,7 @@
 
 import { ask } from "../api.js";
 import { Input, Picker, Secret, TextFile } from "../forms/controls.js";
+import { pinValue } from "../forms/input.js";
 import { html, useEffect, useState } from "../preact.js";
 import { T } from "../texts.js";
 import { Bound } from "./bound.js";
@@ -36,7 +37,7 @@ function Choice({ name, label, hint, choices, value }) {
       <label for=${id}>${label}</label>
       <select id=${id} name=${name} aria-describedby="${id}-hint">
         ${choices.map((one) => html`
-          <option value=${one.value} selected=${one.value.toLowerCase() === value.toLowerCase()}>
+          <option ref=${pinValue} value=${one.value} selected=${one.value.toLowerCase() === value.toLowerCase()}>
             ${one.label}
           </option>`)}
       </select>

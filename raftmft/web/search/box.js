@@ -1,6 +1,6 @@
 // The search box in the header (WAI-ARIA: a combobox with a list, whose first result is selected).
 
-import { html, Panel, useContext, useEffect, useId, useLayoutEffect, useRef, useState } from "../preact.js";
+import { html, Panel, useContext, useId, useLayoutEffect, useRef, useState } from "../preact.js";
 import { T } from "../texts.js";
 import { icon, text } from "../widgets.js";
 import { find, KINDS } from "./results.js";
@@ -26,7 +26,7 @@ function useResults(wanted, role) {
 
 /** Ctrl+K focuses the input, and so does a slash outside of fields. */
 function useShortcut(input) {
-  useEffect(() => {
+  useLayoutEffect(() => { // the listener must not outlive the input
     const listener = (event) => {
       const isShortcut = event.ctrlKey || event.metaKey ? event.key === "k"
         : event.key === "/" && !event.target.closest("input, textarea, select");

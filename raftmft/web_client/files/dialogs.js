@@ -58,7 +58,7 @@ export function RenameDialog({ folder, entry, onClose }) {
 function useBatch(folder, entries) {
   const [batch] = useState({ left: new Set(entries), isStopped: false });
   const [{ isRunning, failures = [] }, setState] = useState({});
-  useEffect(() => () => void (batch.isStopped = true), []);
+  useLayoutEffect(() => () => void (batch.isStopped = true), []); // useEffect would stop only after the next paint
 
   async function run(request, done) {
     const [queue, failed] = [[...batch.left].values(), []];

@@ -52,6 +52,28 @@ HOLD_NEXT_READ = """(size) => {
     return new Promise((resolve) => (window.finishRead = () => resolve(bytes)));
   };
 }"""
+# Confirms a deletion and cancels it. The requests in progress succeed as soon as the dialog is gone, before the next
+# paint. Returns the number of requests at that moment, and the final number.
+CANCEL_DELETION = """async (dialog) => {
+  const realFetch = fetch;
+  const { promise: response, resolve: respond } = Promise.withResolvers();
+  let requests = 0;
+  window.fetch = (url, options) => {
+    if (options.method !== "DELETE") return realFetch(url, options);
+    requests++;
+    return response;
+  };
+  const nextTask = () => new Promise((resolve) => setTimeout(resolve));
+  dialog.querySelector("button.primary").click();
+  await nextTask();
+  const inProgress = requests;
+  dialog.querySelector("button[type=button]").click();
+  await null; // Preact renders in a microtask
+  respond({ ok: true, status: 204, text: async () => "" });
+  await nextTask();
+  window.fetch = realFetch;
+  return [inProgress, requests];
+}"""
 
 
 @pytest.fixture(scope="module")
@@ -157,6 +179,17 @@ def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, ap
     expect(names(page)).to_have_text(["old.csv", "Invoice 9.pdf", "old (2).csv"])
     page.get_by_role("navigation", name="Folders above").get_by_role("link", name="Shipments").click()
     expect(page.get_by_role("heading", name="Shipments")).to_be_focused()
+
+
+def test_cancelling_a_deletion_starts_no_further_request(tab, api):
+    page = open_folder(tab, api, "/Drafts", {f"{number}.txt": b"" for number in range(5)})
+    page.get_by_label("Select 0.txt").click()
+    page.get_by_label("Select 4.txt").click(modifiers=["Shift"])
+    button(page, "Delete").click()
+    dialog = page.get_by_role("dialog")
+    expect(button(dialog, "Delete")).to_be_enabled()
+    in_progress, in_total = dialog.evaluate(CANCEL_DELETION)
+    assert in_total == in_progress == 3
 
 
 def test_a_search_finds_files_in_subfolders_and_survives_reloading(tab, api):
