@@ -82,7 +82,7 @@ def test_the_id_token_does_not_verify_an_address_from_userinfo(server):
         (answering(INFO, 401), "status 401"),
         (answering(INFO, 302, location="/keys"), "status 302"),
         (answering("<html>"), "Expecting value"),
-        (answering("[" * 100_000), "recursion"),
+        (answering("[" * 100_000), "while decoding a JSON array"),
         (answering("{}", **{"content-length": "9"}), "IncompleteRead"),
         (compressed({**INFO, "padding": " " * client.MAX_ANSWER_BYTES}), "larger than"),
     ],
