@@ -35,6 +35,7 @@ TREE = {"big": BIG, "empty": b"", "sub/größe 1.csv": b"a,b\r\n1,2\n", "sub/.hi
 def cluster(module_clusters):
     """`demo` has a drop box with a move rule, a small folder, and one from which a rule deletes what is downloaded."""
     cluster = module_clusters(3)
+    cluster.suit_old_rclone()
     for folder, rights, *options in (
         ("box", "drop-box"),
         ("work", "all"),

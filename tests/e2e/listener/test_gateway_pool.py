@@ -36,6 +36,7 @@ CONTENT = os.urandom(300_000)
 @pytest.fixture(scope="module")
 def cluster(module_clusters):
     cluster = module_clusters(1)
+    cluster.suit_old_rclone()
     cluster.run("rule", "add", "collect", "--on", "download", "--names", "*handshake*", "--do", "delete")
     cluster.run("config", "set", "proxy.trusted", TRUSTED)
     cluster.run("config", "set", "ftp.public_address", HOST)

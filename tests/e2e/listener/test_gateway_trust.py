@@ -23,7 +23,9 @@ ESTABLISHED = "01"
 
 @pytest.fixture(scope="module")
 def cluster(module_clusters):
-    return module_clusters(1)
+    cluster = module_clusters(1)
+    cluster.suit_old_rclone()
+    return cluster
 
 
 @pytest.fixture(scope="module")

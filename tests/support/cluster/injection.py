@@ -1,6 +1,6 @@
-"""What a test changes inside the nodes and workers that it forks: timings, and where sessions are routed.
+"""What a test changes inside the nodes and workers that it forks: timings, routing, and the TLS group of FTPS.
 
-Neither is a setting of the product, so an operator cannot shorten a safety margin by accident. A node that restarts
+None is a setting of the product, so an operator cannot shorten a safety margin by accident. A node that restarts
 itself (drills), and a worker that replaces a crashed one, run without these changes.
 """
 
@@ -19,6 +19,7 @@ from typing import Any
 
 from raftmft.coordination import routing
 from raftmft.coordination.swim import ActivityReport
+from raftmft.protocols.ftp.contexts import SessionTls
 
 Timings = Mapping[str, float]
 """New values by their path below `raftmft`: a constant (`node.chunks.sweep.PAUSE_S`), or a field of a dataclass
@@ -44,7 +45,7 @@ UNPINNED = "*"
 
 
 def prelude(data_dir: Path, timings: Timings) -> str:
-    """Python code that applies both changes in the node of this data directory."""
+    """Python code that applies these changes in the node of this data directory."""
     for path in timings:
         _check(path)
     return f"from tests.support.cluster import injection\ninjection.apply({str(data_dir)!r}, {dict(timings)!r})"
@@ -57,6 +58,15 @@ def pin(data_dir: Path, member: str) -> None:
     staged.replace(f"{data_dir}.pin")
 
 
+def use_x25519(data_dir: Path) -> None:
+    """Makes new FTPS connections of this node use X25519, even if the host's OpenSSL prefers another group.
+
+    Debian 12's rclone sends a key share only for X25519, and cannot resume a session if it is asked for another one
+    (golang/go#59424).
+    """
+    Path(f"{data_dir}.x25519").touch()
+
+
 def apply(data_dir: str, timings: Timings) -> None:
     """Runs in the node, before it starts."""
     os.environ["HOST_FAULTS"] = f"{data_dir}.faults"  # see host_faults.py
@@ -64,6 +74,7 @@ def apply(data_dir: str, timings: Timings) -> None:
         set_timing(path, value)
     routing.choose = functools.partial(_choose_pinned, routing.choose, Path(data_dir))
     routing.Router.route = functools.partialmethod(_route_by_sessions, routing.Router.route)
+    SessionTls.new_context = functools.partialmethod(_with_chosen_group, SessionTls.new_context, Path(data_dir))
 
 
 def set_timing(path: str, value: float) -> None:
@@ -131,6 +142,13 @@ def _check(path: str) -> None:
         if isinstance(node, ast.Name) and node.id == name and isinstance(node.ctx, ast.Load) and node not in at_run_time
     ]
     assert not at_import, f"{path} is read at import (line {at_import[0]}); read it where it is used"
+
+
+def _with_chosen_group(tls: SessionTls, new_context: Any, data_dir: Path) -> Any:
+    context = new_context(tls)
+    if Path(f"{data_dir}.x25519").exists():
+        context.set_ecdh_curve("X25519")
+    return context
 
 
 def _route_by_sessions(router: Any, route: Any, members: Any, loads: Any, *more: Any) -> str | None:

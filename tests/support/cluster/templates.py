@@ -70,6 +70,11 @@ class ForkedCluster(Cluster):
         """New sessions through this node are served by the member `to`, which is the node itself by default."""
         injection.pin(self.folder / name, to or name)
 
+    def suit_old_rclone(self) -> None:
+        """See injection.use_x25519."""
+        for name in self.names:
+            injection.use_x25519(self.folder / name)
+
     def unpin(self) -> None:
         """New sessions go to the member that has the fewest, whatever its CPU use."""
         for name in self.names:
