@@ -82,7 +82,6 @@ def test_the_workflow_only_calls_scripts():
         assert script and os.access(CHECKOUT / script[1], os.X_OK), command
 
 
-def test_the_workflow_runs_the_quick_tier_on_the_oldest_and_newest_python():
-    supported = re.findall(r"Python :: (3\.\d+)", (CHECKOUT / "setup.cfg").read_text())
-    assert JOBS["quick"]["strategy"]["matrix"]["python"] == [supported[0], supported[-1]]
+def test_the_workflow_runs_the_quick_tier_with_the_projects_python():
+    assert {"python-version-file": ".python-version"} in [step.get("with") for step in JOBS["quick"]["steps"]]
     assert JOBS["quick"]["steps"][-1]["run"].endswith("./scripts/test")
