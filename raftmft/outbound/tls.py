@@ -18,6 +18,8 @@ import os
 import re
 import ssl
 
+from raftmft.tls_socket import TlsSocket
+
 NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 """The reasons of an SSLError if the server answers a handshake in another protocol."""
 _IGNORE_EOF = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)  # OpenSSL 3 and later
@@ -71,6 +73,7 @@ def untrusting_context(
 ) -> ssl.SSLContext:
     """Returns a new context that refuses every server until the caller adds CAs to it."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.sslsocket_class = TlsSocket
     context.verify_mode = ssl.CERT_REQUIRED
     context.check_hostname = True
     context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN

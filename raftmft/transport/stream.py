@@ -23,6 +23,7 @@ import msgpack
 from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.store.contentkeys import Buffer
 from raftmft.store.format import MAX_CHUNK, RECORD_HEADER
+from raftmft.tls_socket import clear_tls_errors
 from raftmft.wire.data import BYPASSES, ENCRYPTED, HEADER
 from raftmft.wire.frames import FrameError, unpack
 
@@ -126,6 +127,7 @@ class FrameStream(ABC):
         if self.is_closed:
             return
         self.is_closed = True
+        clear_tls_errors()
         self._await_input(None)
         self._await_space(None)
         for opened in (self._socket, self._companion):

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 MAX_LINES = 750
 STDLIB = set(sys.stdlib_module_names)
-BASE = {"errors", "text", "immutable", "interpreter", "memory_file", "__version__"}
+BASE = {"errors", "text", "immutable", "interpreter", "memory_file", "tls_socket", "__version__"}
 """Every package may import these."""
 STORAGE = {"core", "coordination", "wire", "store", "logs"}
 BELOW_NODE = STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound", "repository", "child", "as2"}

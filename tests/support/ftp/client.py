@@ -9,6 +9,8 @@ import ssl
 from contextlib import suppress
 from pathlib import Path
 
+from raftmft.tls_socket import TlsSocket
+
 HOST = "127.0.0.1"
 TIMEOUT_S = 120
 
@@ -54,6 +56,7 @@ class Client(ftplib.FTP_TLS):
         return socket.create_connection((HOST, port), TIMEOUT_S)
 
     def secure(self, data: socket.socket) -> ssl.SSLSocket:
+        self.context.sslsocket_class = TlsSocket  # or a refused transfer could break the control connection
         return self.context.wrap_socket(
             data,
             server_hostname=HOST,
