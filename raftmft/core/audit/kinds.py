@@ -105,6 +105,8 @@ SENT = "sent"
 """From feature level 14, the state of an action that has sent its file, and waits for a confirmation."""
 DROPPED = "dropped"
 """If an event is dropped, its last `action` record has the state GAVE_UP and an answer that begins with this word."""
+WITHDRAWN = "withdrawn"
+"""The state in an `EventChange` of a provisional event that was deleted, because its upload was not finished."""
 FILE_ADDED = "file added"
 FILE_REMOVED = "file removed"
 BATCH_CLOSED = "closed"
@@ -155,6 +157,7 @@ RULE_RUN = "rule run "
 
 _RECALL = re.compile(r"(removed|moved|hidden) by an administrator(?:: (.*))?", re.DOTALL)
 _BATCH = re.compile(r"batch (\d+), index (\d+): (.*)")
+_EVENT_CHANGE = re.compile(r"event (\d+), index (\d+): (\w+)(?:; connections: (.*))?")
 _FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
 _STEP = re.compile(r"event (\d+) of index (\d+), step (\d+) of (\d+), attempt (\d+): (.*)", re.DOTALL)
 _UNPACKED = re.compile(r"ok: unpacked by event (\d+) of index (\d+)")
@@ -248,6 +251,32 @@ class BatchChange(NamedTuple):
     def parse(cls, target: str) -> BatchChange | None:
         """Reverses `text`. Returns None for a target in another format."""
         return cls(int(match[1]), int(match[2]), match[3]) if (match := _BATCH.fullmatch(target)) else None
+
+
+class EventChange(NamedTuple):
+    """From feature level 16, the target of an `action` record that gives an event a state without an attempt.
+
+    `state` is waiting, held, unknown, failed, done or WITHDRAWN. `connections` are those to which the event has yet to
+    push. No name contains a colon. The record's outcome is an `ActionResult` whose answer is the reason, if any.
+    """
+
+    event: int
+    cause: int
+    state: str
+    connections: tuple[str, ...] = ()
+
+    @property
+    def text(self) -> str:
+        """The record's target."""
+        text = f"event {self.event}, index {self.cause}: {self.state}"
+        return f"{text}; connections: {': '.join(self.connections)}" if self.connections else text
+
+    @classmethod
+    def parse(cls, target: str) -> EventChange | None:
+        """Reverses `text`. Returns None for a target in another format."""
+        if (match := _EVENT_CHANGE.fullmatch(target)) is None:
+            return None
+        return cls(int(match[1]), int(match[2]), match[3], tuple(match[4].split(": ")) if match[4] else ())
 
 
 class Unpacked(NamedTuple):

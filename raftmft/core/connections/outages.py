@@ -97,13 +97,20 @@ class DestinationHandlers:
         return None
 
     def blocker(self, event: Event, now_ms: int) -> str:
-        """Describes the pause or outage for which an event waits, or returns ""."""
+        """Describes the disabled rule, the pause or the outage for which an event waits, or returns ""."""
+        if event.state == WAITING and self._registry.is_disabled(event.rule):
+            return f"rule {event.rule}, which is disabled"
         one = self._store.get(event.destination if event.state == WAITING else "")
         if one.is_paused(now_ms):
             return f"{one.name}, which is paused" + (f" until {iso(one.resume_ms)}" if one.resume_ms else "")
         if one.failures and one.is_down_for(self._store.target(event.version, event.step, event.facts).subject):
             return f"{label_of(one.name)}, which is down: {one.error}"
         return ""
+
+    def cause(self, event: Event, now_ms: int) -> str:
+        """Says why an unfinished event is not done, or returns "" if it only awaits its turn."""
+        blocker = self.blocker(event, now_ms) or self._events.blocker(event)
+        return f"waits for {blocker}" if blocker else event.error
 
     def waits(self, version: int, now_ms: int) -> list[tuple[Event, str]]:
         """Returns the events of a non-empty version of a file that have a `blocker`, with that text."""

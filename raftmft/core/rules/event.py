@@ -10,6 +10,8 @@ from raftmft.core.rules.registry import Facts
 
 ALL_FILES = 1 << 40
 NO_STEP = 1 << 30
+HELD, UNKNOWN = HOLDS = ("held", "unknown")
+"""Why a failed event awaits a decision (holds.py): it may be unwanted, or it may have delivered its file."""
 
 
 class StepRecord(NamedTuple):
@@ -75,6 +77,7 @@ class Event(NamedTuple):
     awaits: str = ""
     files_done: int = 0
     records: str = ""
+    hold: str = ""
 
     @property
     def step_records(self) -> list[StepRecord]:

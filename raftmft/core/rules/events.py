@@ -10,11 +10,13 @@ which later steps can work on instead of the event's own file.
 from __future__ import annotations
 
 import json
+import re
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from raftmft.core.audit.formats import iso
+from raftmft.core.audit.kinds import WITHDRAWN
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EVENT_ORDER, RELEASE_0_6, RELEASE_0_7, Handlers
 from raftmft.core.members.registry import Members
@@ -24,11 +26,13 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules import detached, retries
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake
 from raftmft.core.rules.destinations.store import DestinationStore
+from raftmft.core.rules.event import UNKNOWN
 from raftmft.core.rules.event import Event as Event
 from raftmft.core.rules.file_lists import ALL_LISTS, BATCH, NO_LIST, FileLists, comparable_lines
 from raftmft.core.rules.markers import SOURCE, markers_last, role_of
 from raftmft.core.rules.order import EventOrder
 from raftmft.core.rules.registry import Facts, RuleRegistry, StoredRule
+from raftmft.core.rules.state_records import StateRecords
 from raftmft.core.rules.store import BUILT_IN, MAIL, MAIL_RULE, counter_of, is_batched, kind_of
 from raftmft.core.rules.tables import AWAITING
 from raftmft.core.settings import ClusterSettings
@@ -63,6 +67,8 @@ HELD_SEQUENCE = 1 << 62
 """A held event goes to the end of its queue, because a file can stay open for as long as its session lasts."""
 HELD_MS = 365 * 86_400_000
 """The delay of an event while the next block of its file arrives. The end of that block always ends it."""
+_UNKNOWN_OUTCOME = re.compile("the outcome is unknown[;:]")
+"""How an action reports that it may have delivered its file, and cannot find that out."""
 _encode = json.JSONEncoder(sort_keys=True).encode
 
 
@@ -103,6 +109,7 @@ class Events:
         """These four hooks serve batches/."""
         self.destinations = DestinationStore(state, settings, registry.spec_of, self._link_actions)
         self.files = FileLists(state, settings, registry)
+        self.states = StateRecords(settings, registry, audit)
         self.handlers: Handlers = {
             EventFilesSweep: self.files.sweep,
             EventsTake: self.take,
@@ -311,6 +318,8 @@ class Events:
                 columns["source"] = stored.setdefault(SOURCE, facts["file"])
                 columns["role"] = role_of(stored, content[0], content[3])
             rows.append((number, _encode(stored), *content, *columns.values()))
+            if content[0] or BATCH in stored:
+                self.states.created(number, rule, stored)
         db.executemany(
             "INSERT INTO events (id, facts, file, file_version, tree, size, depth, ids, "
             f"{', '.join(columns)}) VALUES ({','.join('?' * len(rows[0]))})",
@@ -390,6 +399,7 @@ class Events:
         events = self._provisional(file, version)
         for event in events:
             self.delete(event)
+            self.states.changed(event, WITHDRAWN)
         return events
 
     def release(self, file: int, version: int, due_ms: int) -> None:
@@ -419,6 +429,7 @@ class Events:
             if state != event.state:
                 self._count(event.rule, **{state: 1, event.state: -1})
                 self.order.update(event)
+                self.states.changed(event, state, error)
                 if has_failed:
                     self.on_failed(event, error)
 
@@ -470,6 +481,9 @@ class Events:
         event = self.in_turn(number, turn)
         if error:
             wait_ms = min(delay_ms, MAX_REQUESTED_DELAY_MS if self._is_ordered else MAX_DELAY_MS)
+            if not delay_ms and self._settings.level >= RELEASE_0_7 and _UNKNOWN_OUTCOME.search(error):
+                self._state.db.execute("UPDATE events SET hold = ? WHERE id = ?", (UNKNOWN, event.id))
+                self.states.changed(event, UNKNOWN, error)
             self.end_turn(
                 event,
                 WAITING if delay_ms else FAILED,
@@ -515,13 +529,8 @@ class Events:
             rule = self._registry.for_retry(event.rule, event.version)
             assert rule is not None, "a rule with unfinished events cannot be removed"
             after = self.after_retry(event, rule)
-            if self._restarts_list(event, rule):
-                self.files.clean(event.id, after.step)
-                self._state.db.execute("UPDATE events SET item = 0 WHERE id = ?", (event.id,))
-            state = WAITING if after.step < len(rule.spec["actions"]) else DONE
-            self.on_retry(event, command, state)
-            carried = {"records": after.records, "files_done": after.files_done} if after.records else {}
-            self.end_turn(event, state, version=rule.version, step=after.step, attempts=0, due_ms=0, **carried)
+            self.on_retry(event, command, WAITING if after.step < len(rule.spec["actions"]) else DONE)
+            self.restart(event, rule, after, attempts=0, due_ms=0)
         if events:
             self._audit.admin(
                 f"event {'drop' if command.drop else 'retry'}: {counted(len(events), 'event')}, "
@@ -529,6 +538,17 @@ class Events:
                 actor=command.actor,
             )
         return {"events": len(events)}
+
+    def restart(self, event: Event, rule: StoredRule, after: Event, **columns: Any) -> None:
+        """Ends the turn, and lets the event continue under a rule as `after_retry` has described it."""
+        if self._restarts_list(event, rule):
+            self.files.clean(event.id, after.step)
+            self._state.db.execute("UPDATE events SET item = 0 WHERE id = ?", (event.id,))
+        state = WAITING if after.step < len(rule.spec["actions"]) else DONE
+        if after.records:
+            columns |= {"records": after.records, "files_done": after.files_done}
+        self.states.changed(after, state)
+        self.end_turn(event, state, version=rule.version, step=after.step, **columns)
 
     def sweep(self) -> bool:
         """Deletes the oldest finished events in excess of MAX_DONE, and the deferred events of uploads that have ended.
@@ -571,6 +591,8 @@ class Events:
             columns |= {"blocked": int(self.order.has_queue(event)), "step": step}
         if event.awaits and state != FAILED:
             columns["awaits"] = ""
+        if event.hold and state != FAILED:
+            columns["hold"] = ""
         if state == WAITING and "step" in columns:
             columns |= self.destinations.assign(
                 after.version, after.routed_step, event.member, event.facts, may_be_running="version" in columns
@@ -594,7 +616,7 @@ class Events:
             self._count(event.rule, **{state: 1, event.state: -1})
             self.order.update(event, state)
             self.on_state(event, state)
-            if state == FAILED:
+            if state == FAILED and not columns.get("hold"):
                 self.on_failed(event, columns["error"])
         elif "blocked" in columns or (step != event.step and self.order.has_overtaken(event)):
             self.order.update(event)

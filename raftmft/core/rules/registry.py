@@ -172,6 +172,10 @@ class RuleRegistry:
             return MDN_RULE
         return MAIL_RULE if name == MAIL and self._settings.level >= RELEASE_0_4 else self.all.get(name)
 
+    def is_disabled(self, name: str) -> bool:
+        """Returns whether a rule is disabled, so that its events do not run."""
+        return (rule := self.all.get(name)) is not None and not rule.spec["enabled"]
+
     def for_retry(self, name: str, version: int) -> StoredRule | None:
         """Returns what an event of this rule and version follows after a retry."""
         if (rule := self.of_events(name)) is None or version >= 0:

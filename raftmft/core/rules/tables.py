@@ -304,6 +304,12 @@ _DEPARTURES = (
     "CREATE TRIGGER departed_file_removed AFTER DELETE ON inodes BEGIN DELETE FROM departures WHERE file = old.id; END",
 )
 
+_HOLDS = (
+    # See holds.py and following.py.
+    "ALTER TABLE events ADD COLUMN hold TEXT NOT NULL DEFAULT ''",
+    "CREATE INDEX events_by_rule_version ON events (member, rule, version) WHERE state = 'waiting'",
+)
+
 LAYOUTS = {
     AUTOMATION: Layout(
         _LEVEL_5,
@@ -343,7 +349,7 @@ LAYOUTS = {
         [Table("intermediates", "file", is_configuration=False, is_rehearsed=False)],
     ),
     RELEASE_0_7: Layout(
-        (*_DEPARTURES, *_MARKER_CHECK),
+        (*_DEPARTURES, *_MARKER_CHECK, *_HOLDS),
         [
             Table("departures", "file, selector", is_configuration=False, is_rehearsed=False),
             Table("missing_files", "uid, parent, name, since", is_configuration=False, is_rehearsed=False),

@@ -12,6 +12,7 @@ from raftmft.core.rules.blocks import BlockEvents
 from raftmft.core.rules.departures import Departures
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.failures import Failures
+from raftmft.core.rules.holds import EventHolds
 from raftmft.core.rules.move_budget import MoveBudget
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import Triggers
@@ -27,6 +28,7 @@ class RulesDomain:
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
         self.attempts = EventAttempts(settings, self.registry, self.events, audit)
+        self.holds = EventHolds(state, self.events, self.attempts)
         self.waits = Waits(state, self.registry, self.events, self.attempts)
         self.failures = Failures(state, settings, self.registry, self.events)
         self.backlog = Backlog(state, self.registry)

@@ -78,6 +78,7 @@ def attempts(w):
     return [
         (record["path"], *ActionStep.parse(record["target"])[2:], record["outcome"])
         for record in w.machine.audit.query(kind="action", user="rule:r")
+        if ActionStep.parse(record["target"])
     ]
 
 

@@ -174,7 +174,9 @@ class BatchStore:
             events.destinations.target(version, event.step).name,
             batch.event,
         )
-        events.order.update(event := self.event_of(batch))
+        events.order.update(started := self.event_of(batch))
+        if version != event.version:
+            events.states.changed(started, started.state)
         events.stirred.add((event.member, batch.rule))
 
     def update(self, batch: Batch, **columns: Any) -> None:
