@@ -30,6 +30,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import clipped
 
 MAX_GLOB_CHARS = 1024
+DELIVERY = {"rule": str, "event": int, "state": str, "cause": str, "connections": [str], "resend": str}
 TRANSFER = {
     "id": str,
     "kind": str,
@@ -45,6 +46,7 @@ TRANSFER = {
     "detail": str,
     "times": int,
     "delivery": str,
+    "deliveries": [DELIVERY],
     "address": str,
     "client": str,
     "member": str,
@@ -90,12 +92,15 @@ _FILTERS = (
         "name",
         "text",
         "only files whose name matches this glob, or whose path does if it has a slash; case is "
-        "ignored; later names and files that rules have derived count too",
+        "ignored; later names, remote names and files that rules have derived count too",
         most=MAX_GLOB_CHARS,
     ),
     Field("kind", "text", "only uploads or only downloads", choices=KINDS),
     Field("result", "text", "only transfers with this result", choices=RESULTS),
     Field("failed", "flag", "only transfers that have failed, or whose delivery by a rule has failed"),
+    Field("rule", "text", "only transfers that this rule has handled or is going to handle"),
+    Field("connection", "text", "only transfers that a rule has pushed or is going to push to this connection"),
+    Field("undelivered", "flag", "only transfers that a rule has not delivered, or not `rule` or to `connection`"),
     Field("folder", "text", "only transfers in this shared folder"),
     Field("since", "time", "only transfers at or after this time"),
     Field("until", "time", "only transfers before this time"),
@@ -205,7 +210,14 @@ class TransfersApi:
 
 
 def _row(transfer: Transfer, members: dict[str, str]) -> dict[str, Any]:
-    shown = {"time": iso(transfer.time_ms), "member": members.get(transfer.member, transfer.member)}
+    shown = {
+        "time": iso(transfer.time_ms),
+        "member": members.get(transfer.member, transfer.member),
+        "deliveries": [
+            {key: getattr(one, key) for key in DELIVERY} | {"connections": list(one.connections)}
+            for one in transfer.deliveries
+        ],
+    }
     return {key: shown[key] if key in shown else getattr(transfer, key) for key in TRANSFER}
 
 

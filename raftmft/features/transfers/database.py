@@ -23,7 +23,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.transfers.indexing.indexer import NONSENSE
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 14
+FORMAT = 15
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
@@ -92,6 +92,13 @@ _TABLES = (
     "CREATE TABLE reports (idx INTEGER, location TEXT, no INTEGER, PRIMARY KEY (idx, location)) WITHOUT ROWID",
     "CREATE TABLE events (id INTEGER PRIMARY KEY, owner INTEGER, transfer INTEGER, state TEXT)",
     "CREATE INDEX events_by_transfer ON events (transfer, state)",
+    # The successful pushes. `no` is the number of the `action` record, `location` that of the file that was sent, and
+    # `path` its remote path. An archive of a batch has a row for each transfer. `connection` is "" if the action names
+    # its own server, and `transfer` is 0 if the file was not uploaded.
+    """CREATE TABLE pushes (
+        transfer INTEGER, no INTEGER, idx INTEGER, time INTEGER, rule TEXT, event INTEGER, connection TEXT,
+        location TEXT, path TEXT, PRIMARY KEY (transfer, no)) WITHOUT ROWID""",
+    "CREATE INDEX pushes_by_connection ON pushes (connection, time)",
     # features/transfers/indexing/batches.py
     """CREATE TABLE closings (
         event INTEGER PRIMARY KEY, location TEXT, files INTEGER, idx INTEGER, time INTEGER)""",

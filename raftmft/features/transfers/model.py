@@ -44,6 +44,7 @@ class TransferQuery:
     `name` is a glob on the file name, or on the path if it has a slash. `failed` selects failed transfers and those
     whose delivery has failed. `before` is an id. `visitor` is a part of the address or name of a link's visitor.
     `user` follows renames (AccountNames.selected). With `any_holder`, it means the recorded name.
+    `rule`, `connection` and `undelivered` must all apply to the same Delivery.
     """
 
     user: str | None = None
@@ -58,6 +59,25 @@ class TransferQuery:
     limit: int = DEFAULT_LIMIT
     visitor: str | None = None
     any_holder: bool = False
+    connection: str | None = None
+    rule: str | None = None
+    undelivered: bool = False
+
+
+class Delivery(NamedTuple):
+    """What one rule has done with a transfer. `state` is one of WORST_FIRST.
+
+    If a delivered file was sent again, `resend` is the state of the latest resend, and `event` and `cause` describe
+    that. `pending` has those of the `connections` that have not received the file.
+    """
+
+    rule: str
+    event: int
+    state: str
+    cause: str = ""
+    connections: tuple[str, ...] = ()
+    resend: str = ""
+    pending: tuple[str, ...] = ()
 
 
 @immutable
@@ -69,6 +89,7 @@ class Transfer:
     login. `link` is the ID of the share link whose visitor made the transfer; `user` is then the link's owner.
     If a search has found it only by later names or derived files, `matched` has the first of their locations.
     `user` is the name at that time, and `account` is today's, or None if the user was removed (accounts.py).
+    `delivery` is the worst state of the `deliveries`. Without any, it is NO_RULE if that is known, and otherwise "".
     """
 
     id: str
@@ -97,6 +118,7 @@ class Transfer:
     visitor_email: str | None = None
     visitor_name: str | None = None
     account: str | None = None
+    deliveries: tuple[Delivery, ...] = ()
 
     @property
     def raft_index(self) -> int:

@@ -42,6 +42,7 @@ _TABLES = (
     _Table("link_steps", "link, no", "idx <= :index"),
     _Table("reports", "idx, location", "idx <= :index", True),
     _Table("events", "id", "transfer < :key"),
+    _Table("pushes", "transfer, no", "idx <= :index"),
     _Table("closings", "event", "idx <= :index"),
     _Table("steps", "owner, no, what", "owner < :key", True),
     _Table("transfers", "no", "no < :key", True),

@@ -2,6 +2,13 @@
 
 UPLOAD, DOWNLOAD = KINDS = ("upload", "download")
 OK, FAILED, PENDING = RESULTS = ("ok", "failed", "pending")
+WAITING = "waiting"
 RETRYING = "retrying"
-DONE = "done"
+HELD = "held"
+UNKNOWN = "unknown"
 SUPERSEDED = "superseded"
+DONE = "done"
+UNDELIVERED = (FAILED, UNKNOWN, HELD, RETRYING, WAITING)
+WORST_FIRST = (*UNDELIVERED, SUPERSEDED, DONE)
+NO_RULE = "none"
+"""The `delivery` of an upload that no rule has matched."""
