@@ -38,7 +38,7 @@ def test_an_unauthenticated_client_gets_only_the_static_page(cluster, ann):
     assert nobody.ask("GET", "/", if_none_match=front.headers["etag"]).status == 304
     for path, methods in ann.ask("GET", "/api/v1/openapi.json").json["paths"].items():
         assert {nobody.ask(method.upper(), re.sub(r"{\w+}", "1", path)).status for method in methods} == {401}, path
-    for path in ("events", "backup", "audit.csv", "audit.jsonl", "amount"):
+    for path in ("events", "backup", "audit.csv", "audit.jsonl", "transfers.csv", "amount"):
         assert nobody.ask("GET", f"/panel/{path}").status == 401
     for path in ("/static/../__init__.py", "/static/%2e%2e/api/v1/users", "/panel/../api/v1/users"):
         assert nobody.ask("GET", path).status == 404

@@ -49,6 +49,13 @@ def test_a_job_is_tried_and_run_and_its_page_follows_the_run(page, ann, cluster,
     assert not too_wide(page)
     page.set_viewport_size({"width": 1280, "height": 800})
 
+    page.get_by_role("link", name=f"out/{MARKUP}").click()
+    expect(page.get_by_role("list", name="Timeline")).to_contain_text(f"Fetched from out/{MARKUP}")
+    transfer_id = page.url.partition("id=")[2]
+    listed = cluster.run("job", "files", "statements", f"out/{MARKUP}").stdout.decode()
+    assert f"see raftmft transfer show {transfer_id}" in listed
+    page.go_back()
+
     do(page, f"Forget: out/{MARKUP}")
     expect(row(page, MARKUP)).to_have_count(0)
     assert "Its next run is at" in do(page, "Edit: statements", {"Schedule": "0 6 1 1 *"})

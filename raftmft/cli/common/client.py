@@ -266,7 +266,7 @@ class NodeCommand(GroupedCommand):
 
     needs_node = True
 
-    def __init__(self, *args: Any, **settings: Any) -> None:
+    def __init__(self, *args: Any, more_formats: tuple[str, ...] = (), **settings: Any) -> None:
         super().__init__(*args, **settings)
         self.params += [
             click.Option(
@@ -296,7 +296,7 @@ class NodeCommand(GroupedCommand):
             ),
         ]
         self.headings["Connection to a node"] = "--data-dir --admin --admin-token-file --admin-ca"
-        output_option(self)
+        output_option(self, more_formats)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Runs the command's function."""

@@ -19,12 +19,12 @@ from raftmft.text.amounts import size_text as size_text
 from raftmft.text.display import one_line
 
 
-def output_option(command: Any) -> Any:
+def output_option(command: Any, more_formats: Sequence[str] = ()) -> Any:
     """Adds -o to a command, which gets `output`."""
     return click.option(
         "-o",
         "--output",
-        type=click.Choice(["table", "json"]),
+        type=click.Choice(["table", "json", *more_formats]),
         default="table",
         show_default=True,
         help="The output format.",

@@ -256,6 +256,7 @@ def _detail(file: dict[str, Any]) -> str:
             None,
             [
                 file["target"] and f"stored as {file['target']}",
+                file.get("transfer") and f"see raftmft transfer show {file['transfer']}",
                 file["detail"],
                 file["retry"] and f"no scheduled retry before {second(file['retry'])}",
             ],

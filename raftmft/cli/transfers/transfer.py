@@ -15,6 +15,7 @@ from raftmft.cli.common.inputs import WHOLE_DAY, Moment, any_holder_option
 from raftmft.cli.common.output import exit_if_json, note_holders, note_removed, print_table, progress, say, size_text
 from raftmft.cli.transfers.documents import COMMANDS
 from raftmft.errors import RaftmftError
+from raftmft.features.transfers import export
 from raftmft.features.transfers.model import DEFAULT_LIMIT, FAILED, KINDS, MAX_LIMIT, OK, RESULTS, parse_id
 from raftmft.text.display import actor_text, clipped, counted, one_line
 
@@ -35,7 +36,9 @@ def _check_id(text: str | None) -> None:
         )
 
 
-@transfer.command("list", epilog="Example: raftmft transfer list --user acme --name '*.csv' --since yesterday")
+@transfer.command(
+    "list", more_formats=("csv",), epilog="Example: raftmft transfer list --user acme --name '*.csv' --since yesterday"
+)
 @click.option("--user", help="Only transfers of this user, also under former names, or through this user's links.")
 @any_holder_option
 @click.option(
@@ -69,21 +72,21 @@ def _check_id(text: str | None) -> None:
 @click.option(
     "--limit",
     type=click.IntRange(1, MAX_LIMIT),
-    default=DEFAULT_LIMIT,
-    show_default=True,
-    help="Maximum number of transfers to print.",
+    help=f"Maximum number of transfers to print.  [default: {DEFAULT_LIMIT}, or all with -o csv]",
 )
 def list_transfers(client: Client, output: str, failed: bool, **filters: Any) -> None:
     """List uploads and downloads with their results, newest first.
 
     A transfer is listed when it has ended. DELIVERY is the worst state of the rule actions that it has caused. That
     includes those caused through other rules, and a dropped action counts as failed. Every node gives the same rows and
-    IDs, and a pending upload keeps its ID.
+    IDs, and a pending upload keeps its ID. With -o csv, the output is UTF-8 that is safe to open in a spreadsheet.
     """
     _check_id(filters["before"])
-    page = _complete(
-        client, "/api/v1/transfers", accepts_recent=output != "json", failed="true" if failed else None, **filters
-    )
+    filters["failed"] = "true" if failed else None
+    if output == "csv":
+        _print_csv(client, filters)
+        return
+    page = _complete(client, "/api/v1/transfers", accepts_recent=output != "json", **filters)
     if not page["next"]:
         note_removed(page)
     note_holders(page)
@@ -114,6 +117,21 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
             f"'*{one_line(filters['name'])}*'",
             err=True,
         )
+
+
+def _print_csv(client: Client, filters: dict[str, Any]) -> None:
+    """Prints all matching transfers page by page, or only the first page if the filters have a limit."""
+    query = filters | {"limit": filters["limit"] or export.PAGE_ROWS}
+    page = _complete(client, "/api/v1/transfers", **query)
+    note_holders(page)
+    click.echo((export.CSV_HEADER + export.csv_rows(page["transfers"])).encode(), nl=False)
+    while page["next"] and not filters["limit"]:
+        page = _complete(client, "/api/v1/transfers", warns=False, **query | {"before": page["next"]})
+        click.echo(export.csv_rows(page["transfers"]).encode(), nl=False)
+    if page["next"]:
+        click.echo(f"there are older transfers: omit --limit, or continue with --before {page['next']}", err=True)
+    else:
+        note_removed(page)
 
 
 @transfer.command(epilog="Example: raftmft transfer show 1234")

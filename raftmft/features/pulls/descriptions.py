@@ -73,6 +73,7 @@ FILE = {
     "state": str,
     "detail": str,
     "target": str,
+    "transfer": (str, None),
     "digest": str,
     "time": str,
     "retry": (str, None),
@@ -138,6 +139,7 @@ def shown_run(machine: Machine, run: Run, progress: Document | None = None) -> D
 
 def shown_file(record: FileRecord) -> Document:
     """Returns the record of a remote file in the form FILE."""
+    target = "" if record.state == REFUSED else record.target
     return {
         "id": record.number,
         "path": text_of(record.path),
@@ -145,7 +147,8 @@ def shown_file(record: FileRecord) -> Document:
         "modified": mtime_text(record.mtime),
         "state": record.state,
         "detail": record.detail,
-        "target": "" if record.state == REFUSED else record.target,
+        "target": target,
+        "transfer": str(record.number) if target else None,  # both are named after the entry that stored the file
         "digest": record.digest,
         "time": iso(record.time_ms),
         "retry": iso(record.retry_ms) if record.retry_ms > now_ms() else None,

@@ -18,6 +18,7 @@ from raftmft.core.audit.formats import BOM, csv_text, json_line
 from raftmft.core.audit.log import CSV_COLUMNS
 from raftmft.core.audit.removed import OVERTAKEN
 from raftmft.errors import RaftmftError
+from raftmft.features.transfers import export
 from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.config.yaml_file import export_text
 from raftmft.raft.snapshots import frame_of
@@ -41,6 +42,14 @@ class Downloads:
                 "Download audit search results as CSV",
                 self._found,
                 query=self._api["GET", "/audit/search"].query,
+            ),
+            ApiOperation(
+                "GET",
+                "/panel/transfers.csv",
+                "Download all matching transfers as CSV",
+                self._transfers,
+                query=self._api["GET", "/transfers"].query,
+                managers=True,
             ),
             ApiOperation(
                 "GET",
@@ -85,6 +94,21 @@ class Downloads:
                 page = await self._ask(call, "GET", "/audit/search", limit=PAGE, before=page["next"])
 
         return _file("audit.csv", "text/csv", lines(await self._ask(call, "GET", "/audit/search", limit=PAGE)))
+
+    async def _transfers(self, call: Call) -> Response:
+        async def complete_page(**query: Any) -> Any:
+            page = await self._ask(call, "GET", "/transfers", limit=export.PAGE_ROWS, **query)
+            if page["indexing"]:
+                raise RaftmftError("this node is still indexing transfers; export them later, or on another node")
+            return page
+
+        async def lines(page: dict[str, Any]) -> AsyncIterator[str]:
+            yield export.CSV_HEADER + export.csv_rows(page["transfers"])
+            while page["next"]:
+                page = await complete_page(before=page["next"])
+                yield export.csv_rows(page["transfers"])
+
+        return _file("transfers.csv", "text/csv", lines(await complete_page()))
 
     async def _export(self, call: Call) -> Response:
         async def text(document: Any) -> AsyncIterator[str]:

@@ -1,7 +1,7 @@
 // The list of uploads and downloads, and the page of one transfer.
 
 import { MANAGER, mayDo } from "../actions.js";
-import { ask, useAnswer, useLoaded } from "../api.js";
+import { ask, queryText, useAnswer, useLoaded } from "../api.js";
 import { useFollowing } from "../following.js";
 import { Picker } from "../forms/controls.js";
 import { html, Panel, useContext } from "../preact.js";
@@ -9,8 +9,8 @@ import { quoted, size } from "../shared/format.js";
 import { sentence, T } from "../texts.js";
 import { eventsOf, lacksSteps, Timeline } from "../timeline.js";
 import {
-  badge, buttons, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS, pager,
-  section, Table, text, TimeRange, timeRange, when, word,
+  badge, buttons, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS,
+  pageActions, pager, section, Table, text, TimeRange, timeRange, when, word,
 } from "../widgets.js";
 import { receiptButton } from "./reports.js";
 
@@ -97,6 +97,8 @@ export function Transfers({ query }) {
       }} />
     ${pager("before", answer.next)}`;
   return html`
+    ${pageActions(state.value?.transfers.length > 0 && !state.value.indexing && html`
+      <a class="button" download href="/panel/transfers.csv${queryText(filters)}">${WORDS.export}</a>`)}
     <div class="transfers">
       <${Filter}>
         <${Input} name="name" label=${T.labels.file_name} placeholder=${WORDS.namePlaceholder} value=${query.name} />

@@ -75,7 +75,7 @@ export const DAILY_WORK = {
     formerly: (name) => `as ${name}`,
     otherHolders: "A renamed user had this name before. Their history is not shown.",
     anyHolder: "Show everything under this name",
-    unnamed: "(no name)", namePlaceholder: "Text, or *.csv", anyFailure: "failed or undelivered",
+    unnamed: "(no name)", namePlaceholder: "Text, or *.csv", anyFailure: "failed or undelivered", export: "Export CSV",
     times: (count) => `${number(count)} times`,
     indexing: ({ done, total }, since) => `This node has indexed ${number(done)} of ${counted(total, "audit record")}, `
       + `so ${since ? `transfers and details from before ${time(since)}` : "recent transfers and steps"} may be `

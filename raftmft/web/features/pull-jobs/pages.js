@@ -155,7 +155,8 @@ function Files({ name, state, before, added }) {
     ${added > 0 && html`<p class="notice">${WORDS.newFiles(added)} <button onClick=${reload}>${T.refresh}</button></p>`}
     <${Table} label=${WORDS.files} rows=${files} sort=${false} tone=${toneOf} searched=${!!state}
       empty=${emptyState(...WORDS.noFiles)} columns=${{
-        remote_file: (_, { path }) => path, state: fileBadge, time: (time) => when(time), size, file_detail: detail,
+        remote_file: (_, { path, transfer }) => (transfer ? link(path, "transfer", { id: transfer }) : path),
+        state: fileBadge, time: (time) => when(time), size, file_detail: detail,
         actions: (_, { path, state }) =>
           buttons([!NOT_FORGETTABLE.includes(state) && "jobForget"], { name, remote_file: path }, path),
       }} />
