@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.audit.kinds import EXPECTATION
-from raftmft.core.command import Handlers
+from raftmft.core.command import RELEASE_0_7, Handlers
 from raftmft.core.expectations.commands import MissDismiss
 from raftmft.core.expectations.notices import MissNotices
 from raftmft.core.expectations.records import DISMISSED, OPEN, RESOLVED, Arrival, Miss, Terms
@@ -159,6 +160,9 @@ class Misses:
         self._state.db.execute("DELETE FROM uncollected WHERE name = ? AND miss = +?", (name, miss))
 
     def _report(self, trigger: str, word: str, miss: Miss, terms: Terms, text: str, file: Arrival | None) -> None:
+        outcome = f"{word}: {text}"
+        if trigger == FILE_MISSED and self._settings.level >= RELEASE_0_7:  # reports outlast the miss's row
+            outcome += f" (miss {miss.id}, deadline {iso(miss.deadline_ms)}, names {miss.names})"
         self._audit.record(
             EXPECTATION,
             user=miss.user or None,
@@ -166,7 +170,7 @@ class Misses:
             target=miss.name,
             size=file.size if file else None,
             digest=file.digest if file else None,
-            outcome=f"{word}: {text}",
+            outcome=outcome,
         )
         registry = self._rules.registry
         location = file.file if file else terms.folder and f"{terms.folder}/{miss.names}"

@@ -50,6 +50,11 @@ class Accounts:
         """Returns the latest name of the user in a record, even if that user was removed."""
         return next((new for period, new in self._renamed_away(name).items() if period.has(name, index)), name)
 
+    def is_succeeded(self, name: str, index: int) -> bool:
+        """Returns whether another user has had the name of a removed user since a record of that one."""
+        removals = "SELECT 1 FROM moves WHERE source = ? AND idx > ? AND target IS NULL LIMIT 1 OFFSET 1"
+        return bool(self.names.periods(name) or self._db.execute(removals, (f"/{name}", index)).fetchone())
+
     def sees(self, name: str, index: int) -> bool:
         """Returns whether the caller may see what a user did at a Raft index."""
         return not self.is_limited or self.owner(name, index) is not None

@@ -102,6 +102,11 @@ _TABLES = (
     # features/transfers/indexing/batches.py
     """CREATE TABLE closings (
         event INTEGER PRIMARY KEY, location TEXT, files INTEGER, idx INTEGER, time INTEGER)""",
+    # features/transfers/indexing/misses.py
+    """CREATE TABLE misses (
+        id INTEGER PRIMARY KEY, idx INTEGER, user TEXT, deadline_ms INTEGER, file TEXT, names TEXT, state TEXT,
+        resolved_ms INTEGER)""",
+    "CREATE INDEX misses_by_deadline ON misses (deadline_ms)",
     # blocks.py, derived.py and terms.py
     """CREATE TABLE blocks (
         field INTEGER, block INTEGER, keys BLOB, starts BLOB, rows BLOB, text TEXT, UNIQUE (field, block))""",

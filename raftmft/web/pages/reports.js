@@ -98,7 +98,7 @@ export function Reports({ query }) {
     <h2>${T.reports.title(report)}</h2>
     ${!report.complete && html`<p class="notice warn">${T.reports.incomplete}</p>`}
     <${PagedTable} label=${T.pages.reports} rows=${report.partners} sortBy=${SORT_BY}
-      open=${user ? null : (row) => href("reports", { ...wanted, user: row.user, group: null })}
+      open=${user ? null : (row) => !row.user.includes(":") && href("reports", { ...wanted, user: row.user, group: null })}
       tone=${(row) => (failedOf(row) || row.misses.length ? "warn" : null)}
       empty=${emptyState(T.reports.nothing, T.reports.nothingAdvice)} columns=${{
         user: null, ...VOLUMES, failureReasons: (_, row) => T.reports.failures(row.failures),

@@ -40,7 +40,7 @@ async def test_a_miss_is_recorded_triggers_matching_rules_and_is_resolved_by_a_l
         "/:f/b.csv from ann arrived 1 hour 30 minutes late (miss 1)",
     ]
     assert [(one["user"], one["target"], one["outcome"]) for one in x.machine.audit.query(kind="expectation")] == [
-        ("ann", "e", f"missed: {texts[0]}"),
+        ("ann", "e", f"missed: {texts[0]} (miss 1, deadline 2027-03-02T06:00:00.000Z, names *.csv)"),
         ("ann", "e", f"resolved: {texts[1]}"),
     ]
     assert [(one.rule, one.facts["event"], one.facts["detail"]) for one in x.machine.events.page()][::-1] == [

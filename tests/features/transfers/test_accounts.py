@@ -83,7 +83,7 @@ async def test_history_follows_a_renamed_user_but_stays_with_the_name_of_a_remov
     w.put("bolt", "a")
     if w.level < CURRENT.newest:
         w.rise()
-    assert await w.files(user="bolt") == "xa" and await w.uploads() == await w.uploads(user="bolt") == {"bolt": 2}
+    assert await w.files(user="bolt") == "xa" and await w.uploads(user="bolt") == {"bolt": 1}
     for route in ("/audit", "/audit/search", "/audit/chain"):
         answer = await w.get(route, kind="publish", user="bolt")
         assert len(answer["records"]) == 2 and not answer["other_holders"]
@@ -93,7 +93,8 @@ async def test_history_follows_a_renamed_user_but_stays_with_the_name_of_a_remov
     for command in (c.UserAdd("unrelated"), c.UserRemove("apex")):
         w.ok(command)
         assert (await w.files(user="bolt"), await w.files(user="apex")) == ("xy", "a")
-        assert await w.uploads() == {"bolt": 2, "apex": 1} and await w.uploads(user="apex") == {"apex": 1}
+        assert await w.uploads() == {"bolt": 1, "bolt: former user": 1, "apex": 1}
+        assert await w.uploads(user="apex") == {"apex": 1}
         assert (await w.get("/transfers", user="bolt"))["other_holders"]
 
 

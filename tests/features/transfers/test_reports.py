@@ -3,12 +3,14 @@
 import csv
 import json
 from dataclasses import asdict
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
 import trio
 
 from raftmft.core import commands as c
+from raftmft.core.expectations import misses
 from raftmft.core.expectations.records import Terms
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.features.rules import delivery
@@ -19,6 +21,7 @@ from raftmft.features.rules.events_api import EventsApi
 from raftmft.features.rules.scheduler import due_run
 from raftmft.features.transfers import service
 from raftmft.features.transfers.reports.periods import period_of
+from tests.support.core.renames import renaming
 from tests.support.node.api_world import Client
 from tests.support.node.transfer_documents import Partners, ms
 
@@ -179,3 +182,59 @@ async def test_a_report_is_mailed_only_on_a_schedule(w):
     api = Client(RulesApi(w.state, w, w.vault, w.reader).operations())
     _, line = await api.refused("POST", "/api/v1/rules", {"name": "r", "on": ["upload"], "actions": [MAIL]})
     assert "only with the trigger schedule" in line
+
+
+@pytest.fixture
+def site(w):
+    return w
+
+
+async def miss_states(site, **query):
+    report = await site.api.get(REPORT, date="2023-10-29", zone="Europe/Berlin", **query)
+    return {one["user"]: [miss["state"] for miss in one["misses"]] for one in report["partners"] if one["misses"]}
+
+
+@pytest.mark.parametrize("is_dismissed", [False, True])
+async def test_a_miss_outlasts_its_expectation(site, is_dismissed):
+    if is_dismissed:
+        site.ok(c.MissDismiss((1,)))
+    before = await site.api.get(REPORT, date="2023-10-29", user="acme")
+    site.ok(c.ExpectationSet("internal", "", site.machine.expectations.store.get("internal").version))
+    assert await site.api.get(REPORT, date="2023-10-29", user="acme") == before
+    assert await miss_states(site) == {"acme": ["dismissed" if is_dismissed else "open"]}
+
+
+async def test_a_resolved_miss_outlasts_the_history_of_its_expectation(site, monkeypatch):
+    monkeypatch.setattr(misses, "MAX_MISSES", 1)
+    spec = json.dumps(asdict(Terms(names="b-*", user="bolt")))
+    deadlines = [site.now_ms + hours * 3_600_000 for hours in (1, 2, 3)]
+    site.ok(c.ExpectationSet("hourly", spec, 0, site.now_ms, deadlines[0], "b-*", "label"))
+    version = site.machine.applied
+    for passed, following in pairwise(deadlines):
+        site.now_ms = passed + 60_000
+        site.ok(c.ExpectationDue("hourly", version, passed, passed, following, "b-*", "label"))
+        if passed == deadlines[0]:
+            site.upload(site.bolt, b"b-1")
+            site.ok(c.Logout(site.bolt))
+    assert len(site.machine.expectations.history.page(name="hourly")) == 1
+    [bolt] = (await site.api.get(REPORT, date="2023-10-30", user="bolt"))["partners"]
+    assert [miss["state"] for miss in bolt["misses"]] == ["resolved", "open"]
+
+
+async def test_a_report_omits_the_former_holder_of_a_name(site):
+    site.ok(c.UserRemove("acme"))
+    site.ok(c.UserAdd("acme"))
+    site.upload(site.login("acme"), b"new")
+    for command in (c.UserAdd("unrelated"), c.UserRemove("acme")):
+        site.ok(command)
+        [acme] = (await site.api.get(REPORT, date="2023-10-29", user="acme"))["partners"]
+        assert (acme["uploads"], acme["failures"], acme["misses"]) == (1, [], [])
+        assert await miss_states(site) == {"acme: former user": ["open"]}
+
+
+async def test_a_miss_follows_its_user_and_not_the_name(site):
+    site.ok(renaming(site.machine, "acme", "apex"))
+    assert await miss_states(site, user="apex") == {"apex": ["open"]}
+    site.ok(c.UserRemove("apex"))
+    site.ok(renaming(site.machine, "bolt", "apex"))
+    assert await miss_states(site, user="apex") == {}

@@ -18,6 +18,7 @@ from raftmft.core.audit.kinds import (
     CLIENT,
     CONFIG_SET,
     DOWNLOAD_FAILED,
+    EXPECTATION,
     FEATURE_LEVEL,
     LOCATIONS,
     OPERATION_FAILED,
@@ -36,6 +37,7 @@ from raftmft.features.transfers.indexing.changes import Changes
 from raftmft.features.transfers.indexing.downloads import Downloads
 from raftmft.features.transfers.indexing.failures import Failures
 from raftmft.features.transfers.indexing.links import link_recorded
+from raftmft.features.transfers.indexing.misses import miss_recorded
 from raftmft.features.transfers.indexing.uploads import Uploads
 from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter
 from raftmft.text.temporary_names import FORMER_DEFAULT
@@ -88,6 +90,7 @@ class Indexer:
             OPERATION_FAILED: changes.operation_failed,
             PULL: uploads.pulled,
             ACTION: self._actions.attempted,
+            EXPECTATION: partial(miss_recorded, db),
             SHARE_LINK: partial(link_recorded, writer),
         }
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable
+from functools import partial
 from typing import Any, NamedTuple
 
 import trio
@@ -34,6 +35,8 @@ from raftmft.node.runtime.errors import Rejected
 MAX_PARTNERS = 10_000
 MAX_VISITORS = 1000
 """Further visitors of one partner's links are counted as anonymous."""
+FORMER_USER = ": former user"
+"""Follows the name of a removed user if another one has had it since. No user name has a colon."""
 NO_REASON = "incomplete"
 """The index has no reason for a download that the client itself has ended early."""
 
@@ -71,7 +74,7 @@ async def report_of(
 
     def read(db: sqlite3.Connection) -> tuple[dict[str, list[_Total]], dict[str, list[Miss]], list[str]]:
         with open_accounts(db, machine.path, actor) as accounts:
-            return _totals(db, accounts, bounds_ms, user), _misses(accounts, period, user), accounts.members(group)
+            return _totals(db, accounts, bounds_ms, user), _misses(db, accounts, period), accounts.members(group)
 
     totals, misses, members = await transfers.read(read)
     if (removed := machine.audit.removed).affects(since_ms=period.since_ms):
@@ -93,25 +96,35 @@ async def report_of(
     }
 
 
-def _misses(accounts: Accounts, period: ReportPeriod, user: str | None) -> dict[str, list[Miss]]:
-    where, values = ("", ()) if user is None else ("AND user = ?", (user,))
-    misses: dict[str, list[Miss]] = {}
+def _owner(accounts: Accounts, name: str, index: int) -> str:
+    """Returns the partner to whom a record belongs. A leading colon marks one who was removed or is not visible."""
+    if owner := accounts.owner(name, index):
+        return owner
+    latest = accounts.listed_under(name, index)
+    return f":{latest}{FORMER_USER}" if accounts.is_succeeded(latest, index) else f":{latest}"
+
+
+def _misses(db: sqlite3.Connection, accounts: Accounts, period: ReportPeriod) -> dict[str, list[Miss]]:
+    """Only the state has the misses from before feature level 16, and only by their user's name."""
+    in_period = "FROM misses WHERE deadline_ms >= ? AND deadline_ms < ?"
     try:
-        rows = accounts.view.rows(
-            f"SELECT * FROM misses WHERE deadline_ms >= ? AND deadline_ms < ? {where}",
-            period.since_ms,
-            period.until_ms,
-            *values,
-        )
+        rows = accounts.view.rows(f"SELECT * {in_period}", period.since_ms, period.until_ms)
     except sqlite3.Error as error:
         raise read_failure(error, "the state") from None
-    for miss in map(Miss._make, rows):
-        if accounts.is_limited and not (
-            accounts.periods(miss.user) and miss.deadline_ms > accounts.removed_ms(miss.user)
-        ):
-            continue
-        if miss.file or miss.names:  # the others report an outage of the cluster, which is not the partner's miss
-            misses.setdefault(miss.user, []).append(miss)
+    found = {miss.id: miss for miss in map(Miss._make, rows)}
+    recorded = db.execute(f"SELECT * {in_period}", (period.since_ms, period.until_ms)).fetchall()
+    for number in found.keys() - {row[0] for row in recorded}:
+        miss = found[number]
+        if miss.deadline_ms <= accounts.removed_ms(miss.user) and accounts.names.periods(miss.user):
+            found[number] = miss._replace(user=miss.user + FORMER_USER)
+    for number, index, name, deadline_ms, file, names, state, resolved_ms in recorded:
+        user = _owner(accounts, name, index)
+        found[number] = Miss(number, "", user, deadline_ms, "", state, resolved_ms, file=file, names=names)
+    misses: dict[str, list[Miss]] = {}
+    for miss in found.values():
+        is_of_partner = miss.file or miss.names  # the others report an outage of the cluster
+        if is_of_partner and (not accounts.is_limited or accounts.periods(miss.user)):
+            misses.setdefault(miss.user.removeprefix(":"), []).append(miss)
     return misses
 
 
@@ -143,8 +156,7 @@ def _totals(
     totals: dict[str, list[_Total]] = {}
     names = [] if user is None else list({one.name for one in accounts.names.selected(user)})
     of_user = f"AND user NOT {TEMPORARY_NAMES_SQL}" if user is None else f"AND user IN ({','.join('?' * len(names))})"
-    # A leading colon, which no user name has, marks a user who was removed or is not visible.
-    db.create_function("owner", 2, lambda *record: accounts.owner(*record) or f":{accounts.listed_under(*record)}")
+    db.create_function("owner", 2, partial(_owner, accounts))
     for day, (low, high) in enumerate(zip(keys, keys[1:], strict=False)):
         # Only the names that were ever given up need to be looked up for each transfer.
         for owner, *row in db.execute(
