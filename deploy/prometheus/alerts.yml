@@ -224,11 +224,11 @@ groups:
           summary: "The SSH host keys will change within three days"
           runbook: docs/operations/runbook.md#raftmfthostkeyschanging
       - alert: RaftmftEventsUndelivered
-        expr: max by (job) (raftmft_events_failed > 0 or delta(raftmft_events_missed[1h]) > 0)
+        expr: max by (job) (raftmft_events_failed > 0 or raftmft_events_held > 0 or delta(raftmft_events_missed[1h]) > 0)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Rule events have failed permanently or were missed because a queue was full"
+          summary: "Rule events have failed permanently, are held, or were missed because a queue was full"
           runbook: docs/operations/runbook.md#raftmfteventsundelivered
       - alert: RaftmftEventsDelayed
         expr: >-

@@ -59,6 +59,10 @@ from raftmft.raft.driver import RaftDriver
 Lookup = Callable[[str, str], Fields | None]
 """Returns the fields of a user, group or folder by its kind and name, or None if it does not exist."""
 
+MAX_SERIES = 100
+OTHERS = "(others)"
+WORST_NAMED = f"the worst {MAX_SERIES} are named, and the rest is summed as {OTHERS}"
+
 
 class Node(Protocol):
     """The parts of a node (server/components.py) that features use.
@@ -114,6 +118,14 @@ class Labeled(NamedTuple):
     label: str
     gauges: Mapping[str, str]
     counters: Mapping[str, str]
+
+
+def worst_named(items: Iterable[tuple[str, Mapping[str, float]]]) -> list[tuple[str, Mapping[str, float]]]:
+    """Returns the MAX_SERIES items with the highest values, compared in their order, and the sums of the others."""
+    ranked = sorted(items, key=lambda item: tuple(item[1].values()), reverse=True)
+    if others := [values for _, values in ranked[MAX_SERIES:]]:
+        ranked[MAX_SERIES:] = [(OTHERS, {name: sum(values[name] for values in others) for name in others[0]})]
+    return ranked
 
 
 class Feature:

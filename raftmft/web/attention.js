@@ -22,6 +22,8 @@ const KINDS = {
   "folder-quota": ["warn", oneOrAll("folder", "folders")],
   "unrenamed-files": ["bad", (file) => href("transfers", { name: file.split("/").pop() }), "operator"],
   "failed-events": ["bad", events("failed")],
+  "held-events": ["bad", events("held")],
+  "disabled-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
   "lost-events": ["bad", oneOrAll("rule", "rules"), "operator"],
   "retrying-events": ["warn", events("waiting")],
   "overdue-batches": ["warn", events("waiting")],

@@ -22,6 +22,7 @@ from raftmft.text.addresses import address_text
 from raftmft.text.display import counted, one_line
 
 ROUTE = "/api/v1/connections"
+_EVENT_STATES = ("waiting", "held", "failed")
 TEST_LIMIT_S = 100.0
 _HEADINGS = {
     "Older servers": "--ssh-rsa --legacy-algorithms --implicit-tls",
@@ -119,16 +120,17 @@ def set_connection(client: Client, output: str, name: str, dry_run: bool, **valu
 
 @connection.command("list", epilog="Example: raftmft connection list")
 def list_connections(client: Client, output: str) -> None:
-    """List the connections, what uses them, and their latest use."""
+    """List the connections, what uses them, their undelivered events, and their latest use."""
     found = client.get(ROUTE)["connections"]
     exit_if_json(output, found)
     print_table(
-        ("name", "url", "used by", "last use", "result"),
+        ("name", "url", "used by", *_EVENT_STATES, "last use", "result"),
         [
             (
                 one["name"],
                 one["url"],
                 _used_by(one),
+                *(one.get(state, 0) for state in _EVENT_STATES),
                 _time(one["last_use"]),
                 "paused" if one["paused"] else _result(one["last_use"]),
             )
@@ -174,7 +176,7 @@ def show(client: Client, output: str, name: str) -> None:
             "used_by": _used_by(one) or "nothing",
             "parallel": one["parallel"] or None,
             "paused": _pause_text(one),
-            "waiting_events": one["waiting"] or None,
+            **{f"{state}_events": one.get(state) or None for state in _EVENT_STATES},
             "down": down and f"since {second(down['since'])}; next probe at {second(down['next_probe'])}",
             "last_use": f"{_time(use)} on {use['member']}: {_result(use)}" if use else "none since it was last changed",
             "last_error": use and use["error"],

@@ -217,7 +217,7 @@ def list_rules(client: Client, output: str, user: str | None) -> None:
     """
     rules = client.get("/api/v1/rules", user=user)["rules"]
     exit_if_json(output, rules)
-    counts = ("waiting", "failed", "done", "missed")
+    counts = ("waiting", "held", "failed", "done", "missed")
     print_table(
         ("name", "on", "does", *counts),
         [

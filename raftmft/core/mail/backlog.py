@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 
 from raftmft.core.mail.outbox import concerns_only_user
-from raftmft.core.rules.backlog import MAX_EVENTS_EXAMINED
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.store import MAIL
 from raftmft.core.state import State
+
+MAX_EVENTS_EXAMINED = 1000
 
 
 class MailBacklog:

@@ -1,86 +1,140 @@
-"""Summarizes the events that have failed, were lost or are late. It only reads, and no query grows with the queue."""
+"""Counts the unfinished events for `status`, the overview, rules, connections and metrics. It only reads.
+
+From feature level 16, triggers keep the size of each *group* of events (tables.py), so no query grows with a queue.
+"""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection
-from dataclasses import dataclass, field
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Set
+from functools import lru_cache
+from typing import NamedTuple
 
-from raftmft.core.rules.events import TOLD_EVERY_MS
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_7
+from raftmft.core.rules.destinations.store import target_of_action
+from raftmft.core.rules.events import FAILED, TOLD_EVERY_MS, WAITING
 from raftmft.core.rules.registry import RuleRegistry
-from raftmft.core.rules.store import MAIL, MDN
-from raftmft.core.rules.tables import AWAITING
+from raftmft.core.rules.store import MAIL
+from raftmft.core.rules.tables import EVENT_GROUP, event_kind
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
-MAX_EVENTS_EXAMINED = 1000
-"""How many waiting events are examined. These are the oldest, which are the first to be late."""
-HAS_STARTED = "(file OR json_extract(facts, '$.batch') IS NULL OR json_extract(facts, '$.names') IS NOT NULL)"
-"""Omits the batches that are still waiting for files, which have a limit of their own."""
+MAX_COUNTED_BELOW_16 = 10_000
+"""How many waiting events, and how many failed ones, are counted until a rolling upgrade has ended."""
+MAX_CACHED_STEPS = 32_768
+HELD = "held"
+STATES = (FAILED, HELD, WAITING)
+_STATES = {FAILED: FAILED, HELD: HELD, "unknown": HELD, "disabled": HELD, "collecting": ""}
+_KEPT = f"""SELECT *, (SELECT min(id) FROM events INDEXED BY events_by_group WHERE state != 'done' AND
+    ({EVENT_GROUP}) = (c.rule, c.version, c.step, c.destination) AND {event_kind()} = +c.kind) AS oldest
+    FROM event_counts c"""
+_COUNTED = " UNION ALL ".join(
+    f"SELECT {EVENT_GROUP}, {event_kind()} AS kind, count(*) AS events, min(id) AS oldest FROM (SELECT *, '' AS hold "
+    f"FROM events WHERE state = '{state}' ORDER BY id LIMIT {MAX_COUNTED_BELOW_16}) GROUP BY 1, 2, 3, 4, 5"
+    for state in (WAITING, FAILED)
+)
+_GROUPS = """SELECT g.version, g.step, g.destination, g.rule, iif(state = 'waiting' AND
+    kind NOT IN ('collecting', 'awaiting') AND NOT json_extract(spec, '$.enabled'), 'disabled', kind),
+    events, oldest, json_extract(facts, '$.time'), error
+    FROM ({}) g CROSS JOIN events ON id = oldest LEFT JOIN rules r ON r.name = g.rule
+    LEFT JOIN rule_specs s ON s.version = r.version ORDER BY oldest"""
 
 
-@dataclass(slots=True)
-class Delayed:
-    """Waiting events of one kind. `error` is the last error of the oldest. `may_be_more`: not all were examined."""
+class EventGroup(NamedTuple):
+    """The events of a rule that are at the same step, and of the same kind: "disabled", or one of `event_kind`.
 
-    may_be_more: bool
-    by_rule: Counter[str] = field(default_factory=Counter)
-    error: str = ""
-    oldest: int = 0
+    `destination` is that of this step, and `destinations` also has those of the later steps, for which the events wait
+    too. `since_ms` and `error` are those of the event `oldest`.
+    """
+
+    destination: str
+    destinations: frozenset[str]
+    rule: str
+    kind: str
+    events: int
+    oldest: int
+    since_ms: int
+    error: str
+
+    @property
+    def state(self) -> str:
+        """WAITING, FAILED or HELD, or "" for batches that have not started."""
+        return _STATES.get(self.kind, WAITING)
+
+    def waits_for(self, names: Set[str]) -> bool:
+        """Returns whether these destinations explain the wait. A later step's does not explain errors of this one."""
+        has_errors = self.kind in ("retrying", "failing")
+        return self.destination in names if has_errors else not names.isdisjoint(self.destinations)
+
+
+def by_rule(groups: Iterable[EventGroup]) -> Counter[str]:
+    """Returns the number of events of each rule, in the order of the groups."""
+    rules: Counter[str] = Counter()
+    for group in groups:
+        rules[group.rule] += group.events
+    return rules
 
 
 class Backlog:
-    """The queries behind the status document's entries about the events of rules. Mail has its own."""
+    """The groups are read again only after the state has changed."""
 
-    def __init__(self, state: State, rules: RuleRegistry) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, rules: RuleRegistry) -> None:
         self._state = state
+        self._settings = settings
         self._rules = rules
+        self._read_at: object = None
+        self._groups: list[EventGroup] = []
+        self._by_destination: dict[str, Counter[str]] = {}
+        self._later = lru_cache(MAX_CACHED_STEPS)(self._later_destinations)
+
+    def groups(self) -> list[EventGroup]:
+        """Returns all groups, with that of the oldest event first."""
+        db = self._state.db
+        if self._read_at != (db, db.total_changes):
+            level = self._settings.level
+            source = _KEPT if level >= RELEASE_0_7 else _COUNTED
+            rows = db.execute(_GROUPS.format(source)).fetchall() if level >= RELEASE_0_5 else []
+            self._groups = [
+                EventGroup(destination, self._later(version, step) | {destination}, *rest)
+                for version, step, destination, *rest in rows
+            ]
+            self._by_destination = defaultdict(Counter)
+            for group in self._groups:
+                for name in group.destinations:
+                    self._by_destination[name][group.state] += group.events
+            self._read_at = (db, db.total_changes)
+        return self._groups
+
+    def by_destination(self) -> Mapping[str, Counter[str]]:
+        """Returns how many events in each state have yet to reach each destination. An absent one has none."""
+        self.groups()
+        return self._by_destination
+
+    def of_rules(self) -> list[EventGroup]:
+        """Like `groups`, but without the cluster's own mail, which is reported separately."""
+        return [group for group in self.groups() if group.rule != MAIL]
 
     def failed(self) -> dict[str, int]:
-        """Returns the number of failed events of each rule that has any, highest first, and then those of MDN."""
-        failed = self._counts("SELECT name, failed FROM rules WHERE failed > 0 ORDER BY failed DESC, name")
-        return failed | {MDN: mdns} if (mdns := self._rules.counts(MDN)["failed"]) else failed
+        """Returns the number of failed events of each rule that has any, highest first."""
+        return dict(by_rule(group for group in self.of_rules() if group.kind == FAILED).most_common())
+
+    def counts(self, rule: str | None = None) -> dict[str, int]:
+        """Like `RuleRegistry.counts`, but held events are counted as HELD instead of as waiting or failed."""
+        counts = self._rules.counts(rule) | {HELD: 0}
+        for group in self.groups():
+            if rule in (None, group.rule) and group.state == HELD:
+                counts[HELD] += group.events
+                counts[WAITING if group.kind == "disabled" else FAILED] -= group.events
+        return counts
 
     def lost(self, since_ms: int) -> dict[str, int]:
         """Returns, for each rule whose queue was full since this time, how many events it has ever lost that way."""
-        return self._counts(
+        query = (
             "SELECT name, missed FROM rules JOIN rule_marks ON rule = name AND subject = 'full' "
-            "WHERE missed > 0 AND mark >= ? ORDER BY missed DESC, name",
-            since_ms // TOLD_EVERY_MS,
+            "WHERE missed > 0 AND mark >= ? ORDER BY missed DESC, name"
         )
+        return dict(self._state.db.execute(query, (since_ms // TOLD_EVERY_MS,))) if self._rules.exist else {}
 
-    def delayed(self, attempts: int, slow_ms: int, before_ms: int, held: Collection[str]) -> tuple[Delayed, Delayed]:
-        """Returns the waiting events that keep failing, and those that are older than `before_ms` without an error.
-
-        An event keeps failing after this many attempts, or after one if it was created before `slow_ms`. An event
-        that an administrator has just retried is in neither group: it has an error, but no attempts. Neither are the
-        events that wait for one of the `held` destinations, or are blocked in a rule that has such events. Those
-        that await a confirmation have a time limit of their own.
-        """
-        columns = "destination, blocked" if held or self._rules.has_waits else "0, 0"
-        rows = (
-            self._state.db.execute(
-                "SELECT rule, id, attempts, error, json_extract(facts, '$.time'), "
-                f"{columns} FROM events INDEXED BY events_by_state "
-                f"WHERE state = 'waiting' AND rule != ? AND {HAS_STARTED} ORDER BY id LIMIT ?",
-                (MAIL, MAX_EVENTS_EXAMINED + 1),
-            ).fetchall()
-            if self._rules.may_have_work
-            else []
-        )
-        may_be_more = len(rows) > MAX_EVENTS_EXAMINED
-        retrying = Delayed(may_be_more)
-        overdue = Delayed(may_be_more)
-        held_rules = {rule for rule, *_, destination, _ in rows if destination in held}
-        for rule, number, its_attempts, error, time_ms, destination, blocked in rows[:MAX_EVENTS_EXAMINED]:
-            if destination in held or blocked == AWAITING or (blocked and rule in held_rules):
-                continue
-            if its_attempts >= (1 if time_ms < slow_ms else attempts):
-                retrying.by_rule[rule] += 1
-                retrying.error = retrying.error or error
-                retrying.oldest = retrying.oldest or number
-            elif time_ms < before_ms and not error:
-                overdue.by_rule[rule] += 1
-        return retrying, overdue
-
-    def _counts(self, query: str, *values: int) -> dict[str, int]:
-        return dict(self._state.db.execute(query, values)) if self._rules.exist else {}
+    def _later_destinations(self, version: int, step: int) -> frozenset[str]:
+        actions = self._rules.spec_of(version)["actions"][step + 1 :]
+        return frozenset(target_of_action(action).name for action in actions)

@@ -310,6 +310,50 @@ _HOLDS = (
     "CREATE INDEX events_by_rule_version ON events (member, rule, version) WHERE state = 'waiting'",
 )
 
+EVENT_GROUP = "rule, version, step, destination"
+
+
+def event_kind(row: str = "") -> str:
+    """Returns the SQL for the kind of an unfinished event (backlog.py). In a trigger, `row` is "old." or "new.".
+
+    A "collecting" batch waits for files, and an "awaiting" event for a confirmation. The action of a "failing" event
+    has failed three times, and that of a "retrying" one less often. An administrator has just "retried" an event.
+    """
+    return """CASE WHEN @state = 'failed' THEN iif(@hold = '', 'failed', @hold)
+        WHEN @file = 0 AND json_extract(@facts, '$.batch') IS NOT NULL AND json_extract(@facts, '$.names') IS NULL
+        THEN 'collecting' WHEN @blocked = 2 THEN 'awaiting' WHEN @attempts >= 3 THEN 'failing'
+        WHEN @attempts > 0 THEN 'retrying' WHEN @error != '' THEN 'retried' ELSE 'waiting' END""".replace("@", row)
+
+
+def _group(row: str) -> str:
+    return f"{row}rule, {row}version, {row}step, {row}destination, {event_kind(row)}"
+
+
+def _count(name: str, change: str, row: str, events: int, condition: str = "1") -> str:
+    """Returns the SQL of a trigger that adds to the size of an event's group."""
+    return (
+        f"CREATE TRIGGER {name} AFTER {change} ON events WHEN {row}state != 'done' AND {condition} BEGIN INSERT INTO "
+        f"event_counts VALUES ({_group(row)}, {events}) ON CONFLICT ({EVENT_GROUP}, kind) DO UPDATE SET "
+        "events = events + excluded.events; END"
+    )
+
+
+_REGROUPING = f"UPDATE OF {EVENT_GROUP}, state, hold, file, facts, blocked, attempts, error"
+_IS_REGROUPED = f"(old.state, {_group('old.')}) != (new.state, {_group('new.')})"
+_EVENT_COUNTS = (
+    f"""CREATE TABLE event_counts (
+        rule TEXT NOT NULL, version INTEGER NOT NULL, step INTEGER NOT NULL, destination TEXT NOT NULL,
+        kind TEXT NOT NULL, events INTEGER NOT NULL, PRIMARY KEY ({EVENT_GROUP}, kind)) WITHOUT ROWID""",
+    f"CREATE INDEX events_by_group ON events ({_group('')}) WHERE state != 'done'",
+    f"INSERT INTO event_counts SELECT {_group('')}, count(*) FROM events WHERE state != 'done' GROUP BY 1, 2, 3, 4, 5",
+    _count("event_added", "INSERT", "new.", 1),
+    _count("event_deleted", "DELETE", "old.", -1),
+    _count("event_joined_group", _REGROUPING, "new.", 1, _IS_REGROUPED),
+    _count("event_left_group", _REGROUPING, "old.", -1, _IS_REGROUPED),
+    "CREATE TRIGGER event_group_emptied AFTER UPDATE ON event_counts WHEN new.events = 0 BEGIN DELETE FROM "
+    f"event_counts WHERE ({EVENT_GROUP}, kind) = (new.rule, new.version, new.step, new.destination, new.kind); END",
+)
+
 LAYOUTS = {
     AUTOMATION: Layout(
         _LEVEL_5,
@@ -349,8 +393,9 @@ LAYOUTS = {
         [Table("intermediates", "file", is_configuration=False, is_rehearsed=False)],
     ),
     RELEASE_0_7: Layout(
-        (*_DEPARTURES, *_MARKER_CHECK, *_HOLDS),
+        (*_DEPARTURES, *_MARKER_CHECK, *_HOLDS, *_EVENT_COUNTS),
         [
+            Table("event_counts", f"{EVENT_GROUP}, kind", is_configuration=False, is_rehearsed=False),
             Table("departures", "file, selector", is_configuration=False, is_rehearsed=False),
             Table("missing_files", "uid, parent, name, since", is_configuration=False, is_rehearsed=False),
         ],

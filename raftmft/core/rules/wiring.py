@@ -31,7 +31,7 @@ class RulesDomain:
         self.holds = EventHolds(state, self.events, self.attempts)
         self.waits = Waits(state, self.registry, self.events, self.attempts)
         self.failures = Failures(state, settings, self.registry, self.events)
-        self.backlog = Backlog(state, self.registry)
+        self.backlog = Backlog(state, settings, self.registry)
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events, Departures(state, settings))
         self.block_events = BlockEvents(state, fs.namespace, self.events, self.triggers)
         self.move_budget = MoveBudget(state, settings, fs.namespace, self.registry, self.triggers)

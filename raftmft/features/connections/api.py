@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
@@ -17,6 +18,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.core.rules.backlog import STATES
 from raftmft.core.rules.destinations.commands import ConnectionPause
 from raftmft.core.rules.destinations.health import REFUSED
 from raftmft.errors import RaftmftError
@@ -63,7 +65,7 @@ _CONNECTION = {
     "last_use": (_USE, None),
     "problems": [str],
     "version": int,
-    "waiting": int,
+    **dict.fromkeys(STATES, int),
     "paused": ({"since": str, "until": (str, None), "by": str}, None),
     "down": ({"since": str, "error": str, "login_refused": bool, "next_probe": str}, None),
 }
@@ -317,8 +319,8 @@ class ConnectionsApi:
             if one.is_paused(now)
             else None
         )
-        waiting = store.waiting(one.name)
-        is_down = one.failures and (waiting or one.is_backing_off(now))  # without events, nothing probes it
+        events = self._machine.backlog.by_destination().get(one.name, Counter())
+        is_down = one.failures and (events["waiting"] or one.is_backing_off(now))  # without events, nothing probes it
         down = (
             {
                 "since": iso(one.since_ms),
@@ -329,4 +331,4 @@ class ConnectionsApi:
             if is_down
             else None
         )
-        return {"waiting": waiting, "paused": paused, "down": down}
+        return {**{state: events[state] for state in STATES}, "paused": paused, "down": down}

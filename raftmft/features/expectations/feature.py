@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from raftmft.cluster.walks import Walk
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
-from raftmft.features.base import Feature, Node
+from raftmft.features.base import WORST_NAMED, Feature, Labeled, Node, worst_named
 from raftmft.features.expectations import attention, document, references
 from raftmft.features.expectations.api import ExpectationsApi
 from raftmft.features.expectations.model import Expectation
@@ -39,6 +39,7 @@ class ExpectationsFeature(Feature):
     panel = "expectations"
     gauges = GAUGES
     counters = COUNTERS
+    labeled = Labeled("expectation", {"expectation_misses_open": f"Open misses of an expectation; {WORST_NAMED}"}, {})
     checks: ItemChecks[attention.Problems]
     plan = staticmethod(document.plan_all)
     dependents = staticmethod(references.dependents)
@@ -67,6 +68,12 @@ class ExpectationsFeature(Feature):
             "misses": expectations.total_count(),
             "expectations_broken": count_of(status, "broken-expectations"),
         }
+
+    def measure_labeled(self) -> Iterable[tuple[str, Mapping[str, float]]]:
+        rows = self._machine.expectations.store.rows(
+            "SELECT name, count(*) FROM misses WHERE state = 'open' GROUP BY +name"
+        )
+        return worst_named((name, {"expectation_misses_open": count}) for name, count in rows)
 
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:

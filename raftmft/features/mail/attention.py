@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.rules.backlog import MAX_EVENTS_EXAMINED
+from raftmft.core.mail.backlog import MAX_EVENTS_EXAMINED
 from raftmft.core.rules.events import FAILED, WAITING
 from raftmft.core.rules.store import MAIL
 from raftmft.features.mail import problems

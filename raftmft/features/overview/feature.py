@@ -48,8 +48,6 @@ class OverviewFeature(Feature):
         with validating():
             today = period_of(DAY, call.query.get("zone", "UTC"), now_ms(), "today")
         await self._node.epoch.barrier()
-        outstanding = await read_view(
-            self._machine.path,
-            lambda view: {"due": due_between(view, today.since_ms, today.until_ms), "waiting": waiting_events(view)},
-        )
-        return {"time": iso(now_ms()), **outstanding, "space": await self._space()}
+        due = await read_view(self._machine.path, lambda view: due_between(view, today.since_ms, today.until_ms))
+        waiting = waiting_events(self._machine.backlog)
+        return {"time": iso(now_ms()), "due": due, "waiting": waiting, "space": await self._space()}

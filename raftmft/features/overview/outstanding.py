@@ -1,4 +1,4 @@
-"""The expected files of one day, and the events that wait. These functions block, and return short lists."""
+"""The expected files of one day, and the events that wait. These functions return short lists."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from collections import Counter
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.rules.backlog import HAS_STARTED
-from raftmft.core.rules.store import MAIL
+from raftmft.core.rules.backlog import Backlog, by_rule
 from raftmft.node.config.view import ConfigView
 
 MAX_ITEMS = 5
@@ -30,7 +29,7 @@ decided deadline.
 
 
 def due_between(view: ConfigView, since_ms: int, until_ms: int) -> dict[str, Any]:
-    """Returns the expectations with a deadline today, in the form DUE.
+    """Returns the expectations with a deadline today, in the form DUE. This blocks.
 
     Each has its most urgent state, with the last deadline that is in this state.
     """
@@ -50,16 +49,10 @@ def due_between(view: ConfigView, since_ms: int, until_ms: int) -> dict[str, Any
     }
 
 
-def waiting_events(view: ConfigView) -> dict[str, Any]:
+def waiting_events(backlog: Backlog) -> dict[str, Any]:
     """Returns the rules with waiting events, in the form WAITING. The longest wait comes first."""
-    rows = view.rows(
-        "SELECT min(id), rule, count(*), json_extract(facts, '$.time') FROM events INDEXED BY events_by_state "
-        f"WHERE state = 'waiting' AND rule != ? AND {HAS_STARTED} GROUP BY rule ORDER BY 1",
-        MAIL,
-    )
-    return {
-        "events": sum(events for _, _, events, _ in rows),
-        "items": [
-            {"rule": rule, "events": events, "since": iso(time_ms)} for _, rule, events, time_ms in rows[:MAX_ITEMS]
-        ],
-    }
+    groups = [group for group in backlog.of_rules() if group.state == "waiting"]
+    since_ms = {group.rule: group.since_ms for group in reversed(groups)}
+    rules = by_rule(groups)
+    items = [{"rule": rule, "events": rules[rule], "since": iso(since_ms[rule])} for rule in list(rules)[:MAX_ITEMS]]
+    return {"events": rules.total(), "items": items}

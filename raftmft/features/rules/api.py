@@ -66,7 +66,7 @@ RULE = {
     "steps": [steps.SHAPE],
     "failure_steps": [steps.SHAPE],
     "version": int,
-    **dict.fromkeys(COUNTS, int),
+    **dict.fromkeys((*COUNTS, "held"), int),
 }
 _SET = {"warnings": [str]}
 _CHECKED = {
@@ -412,7 +412,7 @@ class RulesApi:
             "next_run": iso_or_none(due),
             **steps.shown(rule.spec),
             "version": self._machine.rules.all.revision(rule),
-            **self._machine.rules.counts(rule.name),
+            **self._machine.backlog.counts(rule.name),
         }
 
 

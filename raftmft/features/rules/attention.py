@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.rules.backlog import Backlog, Delayed
+from raftmft.core.rules.backlog import Backlog, EventGroup, by_rule
 from raftmft.core.rules.destinations.names import label_of
-from raftmft.core.rules.store import MAIL
+from raftmft.core.rules.events import WAITING
 from raftmft.features.rules.destinations import HeldDestinations
 from raftmft.features.rules.dispatcher import SILENT_S
 from raftmft.features.rules.problems import RuleChecker
@@ -21,7 +21,6 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 
-RETRYING_AFTER_ATTEMPTS = 3
 OVERDUE_MS = 15 * 60_000
 """An event that is not done after this time is overdue, and so is a pending file without a verdict."""
 LOST_SHOWN_MS = 24 * 3_600_000
@@ -41,12 +40,13 @@ def rule_checks(state: ReplicatedState, settings: Settings | None) -> ItemChecks
 
 
 def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], now_ms: int) -> list[AttentionEntry]:
-    """Returns at most one entry of each kind. The queries are bounded by MAX_PENDING and MAX_EVENTS_EXAMINED."""
+    """Returns at most one entry of each kind. The queries are bounded by MAX_PENDING and the groups of events."""
     backlog = machine.backlog
     return [
         *_failing_inspectors(machine, outages),
         *_stuck_inspections(machine, now_ms),
         *_failed_events(backlog),
+        *_held_events(backlog.of_rules()),
         *_lost_events(backlog, now_ms),
         *(() if machine.settings.is_paused else _delayed_events(machine, outages, now_ms)),
         *_broken_rules(broken),
@@ -98,6 +98,24 @@ def _failed_events(backlog: Backlog) -> Iterator[AttentionEntry]:
         )
 
 
+def _held_events(groups: Sequence[EventGroup]) -> Iterator[AttentionEntry]:
+    held, unknown, disabled = (
+        by_rule(group for group in groups if group.kind == kind) for kind in ("held", "unknown", "disabled")
+    )
+    if rules := held + unknown:
+        parts = [
+            f"{counted(events.total(), 'event')} of {named('rule', events)} {what}"
+            for events, what in ((held, "on hold"), (unknown, "with an unknown outcome"))
+            if events
+        ]
+        text = f"Waiting for your decision: {'; '.join(parts)}."
+        yield AttentionEntry("held-events", rules.total(), text, _event_list("--held", rules), only(rules))
+    if count := disabled.total():
+        text = f"{counted(count, 'event is', 'events are')} held by the disabled {named('rule', disabled)}."
+        command = f"{command_for('rule set', next(iter(disabled)))} --enabled"
+        yield AttentionEntry("disabled-rules", count, text, command, only(disabled))
+
+
 def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[AttentionEntry]:
     if lost := backlog.lost(since_ms=now_ms - LOST_SHOWN_MS):
         count = sum(lost.values())
@@ -112,46 +130,49 @@ def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[AttentionEntry]:
 
 
 def _delayed_events(machine: Machine, outages: Outages, now_ms: int) -> Iterator[AttentionEntry]:
-    backlog = machine.backlog
-    held = HeldDestinations(machine, now_ms, MAIL)  # mail has entries of its own
-    retrying, overdue = backlog.delayed(
-        RETRYING_AFTER_ATTEMPTS, now_ms - 1000 * SILENT_S, now_ms - OVERDUE_MS, held.names
-    )
-    yield from held.entries(retrying)
-    if retrying.by_rule and not held.down:
-        oldest = machine.events.get(retrying.oldest)
-        order = machine.events.order
-        blocks = oldest and order.is_by_sender(oldest.rule) and order.blocked_by(oldest)
-        effect = f", and event {retrying.oldest} blocks the later events of its sender" if blocks else ""
-        yield _delayed(
-            "retrying-events",
-            retrying,
-            "keeps failing and is",
-            "keep failing and are",
-            f"being retried{effect}: {clipped_error(retrying.error)}",
-        )
+    """A whole group is reported once its oldest event is late."""
+    groups = machine.backlog.of_rules()
+    held = HeldDestinations(machine, now_ms, groups)
+    waiting = [group for group in groups if group.state == WAITING]
+    unexplained = [group for group in waiting if not group.waits_for(held.names)]
+    failing = [
+        group
+        for group in unexplained
+        if group.kind == "failing" or (group.kind == "retrying" and group.since_ms < now_ms - 1000 * SILENT_S)
+    ]
+    overdue = by_rule(group for group in unexplained if group.kind == WAITING and group.since_ms < now_ms - OVERDUE_MS)
+    yield from held.entries(by_rule(failing))
+    if failing and not held.down:
+        yield _retrying(machine, failing, by_rule(waiting))
     if silent := sorted(map(label_of, outages.of(SILENT).keys() - held.names)):
         text = (
             f"Pushes to the {' and the '.join(silent[:MAX_NAMED])} have made no progress for {SILENT_S} seconds. "
             "They continue until their timeout; ask the partner whether its server is working."
         )
-        yield AttentionEntry(
-            "overdue-events", max(len(silent), overdue.by_rule.total()), text, "raftmft event list --waiting"
+        yield AttentionEntry("overdue-events", max(len(silent), overdue.total()), text, "raftmft event list --waiting")
+    elif count := overdue.total():
+        text = (
+            f"{counted(count, 'event')} of {named('rule', overdue)} "
+            f"{'has been waiting' if count == 1 else 'are waiting, the oldest'} for more than "
+            f"{OVERDUE_MS // 60_000} minutes."
         )
-    elif overdue.by_rule:
-        yield _delayed(
-            "overdue-events", overdue, "has", "have", f"been waiting for more than {OVERDUE_MS // 60_000} minutes."
-        )
+        yield AttentionEntry("overdue-events", count, text, _event_list("--waiting", overdue), only(overdue))
 
 
-def _delayed(kind: str, events: Delayed, singular: str, plural: str, rest: str) -> AttentionEntry:
-    count = sum(events.by_rule.values())
-    rules = events.by_rule
+def _retrying(machine: Machine, groups: Sequence[EventGroup], waiting: Mapping[str, int]) -> AttentionEntry:
+    rules = by_rule(groups)
+    count = rules.total()
+    names = [rule if waiting[rule] == count else f"{rule} ({waiting[rule]} waiting)" for rule in rules]
+    oldest = machine.events.get(groups[0].oldest)
+    order = machine.events.order
+    blocks = oldest and order.is_by_sender(oldest.rule) and order.blocked_by(oldest)
+    effect = f", and event {groups[0].oldest} blocks the later events of its sender" if blocks else ""
     text = (
-        f"{'At least ' if events.may_be_more else ''}{counted(count, 'event')} of {named('rule', rules)} "
-        f"{singular if count == 1 else plural} {rest}"
+        f"{counted(count, 'event')} of {named('rule', names)} "
+        f"{'keeps failing and is' if count == 1 else 'keep failing and are'} "
+        f"being retried{effect}: {clipped_error(groups[0].error)}"
     )
-    return AttentionEntry(kind, count, text, _event_list("--waiting", rules), only(rules))
+    return AttentionEntry("retrying-events", count, text, _event_list("--waiting", rules), only(rules))
 
 
 def _broken_rules(rules: Sequence[BrokenRule]) -> Iterator[AttentionEntry]:

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.rules.backlog import Delayed
+from raftmft.core.rules.backlog import EventGroup, by_rule
 from raftmft.core.rules.destinations.health import Destination
 from raftmft.core.rules.destinations.names import CONNECTION, label_of
-from raftmft.core.rules.destinations.store import MAX_COUNTED, WAITING_FOR, target_of_action
-from raftmft.node.api.attention import AttentionEntry, clipped_error, command_for, named, only
+from raftmft.core.rules.destinations.store import target_of_action
+from raftmft.core.rules.events import WAITING
+from raftmft.node.api.attention import MAX_NAMED, AttentionEntry, clipped_error, command_for, named, only
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 
@@ -45,58 +46,46 @@ def hold_text(machine: Machine, action: dict[str, Any], now_ms: int) -> str:
 
 
 class HeldDestinations:
-    """The destinations that are paused, and those that are down while events wait for them."""
+    """The destinations that are paused, and those that are down while events wait for them, longest outage first."""
 
-    def __init__(self, machine: Machine, now_ms: int, omitted_rule: str = "") -> None:
+    def __init__(self, machine: Machine, now_ms: int, groups: Iterable[EventGroup]) -> None:
         self._store = machine.events.destinations
         self._now_ms = now_ms
-        self._omitted_rule = omitted_rule
-        troubled = self._store.troubled()
+        self._waiting = [group for group in groups if group.state == WAITING]
+        awaited = {name for group in self._waiting for name in group.destinations}
+        troubled = sorted(self._store.troubled(), key=lambda one: one.since_ms)
         self.paused = [one for one in troubled if one.is_paused(now_ms)]
         self.down = [
-            one for one in troubled if one.needs_attention and not one.is_paused(now_ms) and self.waiting([one], 1)
+            one for one in troubled if one.needs_attention and not one.is_paused(now_ms) and one.name in awaited
         ]
         self.names = {one.name for one in (*self.paused, *self.down)}
 
-    def waiting(self, destinations: list[Destination], most: int = MAX_COUNTED) -> Counter[str]:
-        """Returns the number of their events by rule, up to `most` in all."""
-        rules: Counter[str] = Counter()
-        for one in destinations:
-            rules.update(
-                rule
-                for (rule,) in self._store.rows(
-                    f"SELECT rule FROM {WAITING_FOR} ? AND rule != ? LIMIT ?",
-                    one.name,
-                    self._omitted_rule,
-                    most - rules.total(),
-                )
-            )
-        return rules
+    def waiting(self, destinations: list[Destination]) -> Counter[str]:
+        """Returns the number of events that they hold up, by rule."""
+        names = {one.name for one in destinations}
+        return by_rule(group for group in self._waiting if group.waits_for(names))
 
-    def entries(self, retrying: Delayed) -> Iterator[AttentionEntry]:
+    def entries(self, retrying: Counter[str]) -> Iterator[AttentionEntry]:
         """Yields at most one entry of each kind. Scripts know an outage as RETRYING, so that includes `retrying`."""
         if self.down:
-            first = min(self.down, key=lambda one: one.since_ms)
+            first = self.down[0]
             name = first.name.removeprefix(CONNECTION) if first.name.startswith(CONNECTION) else ""
-            others = f", and so {'is 1 other' if len(self.down) == 2 else f'are {len(self.down) - 1} others'}"
             remedy = f"{command_for('connection test', name)} succeeds" if name else "you run raftmft event retry"
             probe = f"The next probe is at {iso(self._store.next_probe_ms(first, self._now_ms))}, or when {remedy}."
-            rules = self.waiting(self.down) + retrying.by_rule
-            count = retrying.by_rule.total()
-            rest = (
-                (
-                    f"{counted(count, 'event')} of {named('rule', retrying.by_rule)} "
-                    f"{'keeps' if count == 1 else 'keep'} failing for another reason. "
+            sentences = [self._outage(first), probe, *map(self._outage, self.down[1:MAX_NAMED])]
+            if others := self.down[MAX_NAMED:]:
+                sentences.append(f"{counted(len(others), 'other is', 'others are')} down; {self._queue(others)}.")
+            if count := retrying.total():
+                sentences.append(
+                    f"{counted(count, 'event')} of {named('rule', retrying)} "
+                    f"{'keeps' if count == 1 else 'keep'} failing for another reason."
                 )
-                if count
-                else ""
-            )
+            rules = self.waiting(self.down) + retrying
+            outage = "outage" if len(self.down) == 1 else "first outage"
             yield AttentionEntry(
                 RETRYING,
                 rules.total(),
-                f"The {label_of(first.name).removeprefix('the ')} is down (for "
-                f"{self._age(first.since_ms)}){others * (len(self.down) > 1)}; {self._queue(self.down)}. {probe}"
-                f" {rest}Last error of the outage: {clipped_error(first.error)}",
+                f"{' '.join(sentences)} Last error of the {outage}: {clipped_error(first.error)}",
                 command_for("connection show", name)
                 if name and len(self.down) == 1 and not count
                 else "raftmft event list --waiting",
@@ -120,6 +109,11 @@ class HeldDestinations:
     def _age(self, since_ms: int) -> str:
         return age_text(max(0, self._now_ms - since_ms) // 1000)
 
+    def _outage(self, one: Destination) -> str:
+        label = label_of(one.name).removeprefix("the ")
+        return f"The {label} is down (for {self._age(one.since_ms)}); {self._queue([one])}."
+
     def _queue(self, destinations: list[Destination]) -> str:
-        count = self.waiting(destinations).total()
-        return f"{'at least ' * (count >= MAX_COUNTED)}{counted(count, 'event is', 'events are')} waiting"
+        names = {one.name for one in destinations}
+        count = sum(group.events for group in self._waiting if not names.isdisjoint(group.destinations))
+        return f"{counted(count, 'event is', 'events are')} waiting"

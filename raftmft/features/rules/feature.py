@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any
 
+from raftmft.core.rules.backlog import STATES
+from raftmft.core.rules.destinations.names import CONNECTION
 from raftmft.features.audit.feature import AuditFeature
-from raftmft.features.base import Feature, Node
+from raftmft.features.base import WORST_NAMED, Feature, Labeled, Node, worst_named
 from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.expiring.feature import ExpiringFeature
 from raftmft.features.mail.attention import DELAYED as DELAYED_MAIL
@@ -44,17 +46,22 @@ from raftmft.node.runtime.tasks import Task
 GAUGES = {
     "events_waiting": "Events of rules that are queued, running or waiting for a retry, in the whole cluster",
     "events_failed": "Events that have failed and are not retried automatically; see raftmft event list --failed",
+    "events_held": "Events that wait for a decision, or for their disabled rule; see raftmft status",
     "events_missed": "Events that were discarded because the queue of their rule was full",
-    "events_retrying": "Events that keep failing and are being retried, among the 1,000 oldest; also delayed mail",
-    "events_overdue": "Events that have waited 15 minutes without an error, among the 1,000 oldest; also hung pushes",
+    "events_retrying": "Events that keep failing and are being retried; also delayed mail",
+    "events_overdue": "Events without an error in a queue whose oldest has waited 15 minutes; also hung pushes",
     "batches_overdue": "Batches that have waited for their marker or their start for longer than rules.batch_wait_s",
     "destinations_down": "Destinations of actions that are down while events wait for them",
-    "events_in_outage": "Events that wait for those destinations, up to 1,000; they also count as retrying",
+    "events_in_outage": "Events that wait for those destinations; they also count as retrying",
     "connections_paused": "Connections that are paused",
     "inspections_stuck": "Pending files whose inspection has failed or has taken more than 15 minutes",
     "inspectors_failing": "Rules whose inspectors failed at their last use, so that an upload was refused",
     "rules_broken": "Enabled rules that refer to something that is missing or not allowed; see raftmft rule list",
     "inspection_rules_broken": "Broken rules whose inspection or quarantine does not work as configured",
+}
+CONNECTION_GAUGES = {
+    f"connection_events_{state}": f"The {state} events that have yet to reach a connection; {WORST_NAMED}"
+    for state in STATES
 }
 COUNTERS = {
     "inspector_failures": "Uploads that this node has refused since it started because an inspector failed",
@@ -76,6 +83,7 @@ class RulesFeature(Feature):
     forms = {"rule": Rule}
     gauges = GAUGES
     counters = COUNTERS
+    labeled = Labeled("connection", CONNECTION_GAUGES, {})
     checks: ItemChecks[BrokenRule]
     plan = staticmethod(document.plan_all)
     omitted_secrets = staticmethod(document.secrets_of_rules)
@@ -178,15 +186,22 @@ class RulesFeature(Feature):
         ]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
-        held = HeldDestinations(self._machine, now_ms())
+        held = HeldDestinations(self._machine, now_ms(), self._machine.backlog.groups())
         return {
             **{metric: count_of(status, kind) for metric, kind in _FROM_ATTENTION.items()},
             "events_retrying": count_of(status, "retrying-events") + count_of(status, DELAYED_MAIL),
             "events_in_outage": held.waiting(held.down).total(),
             "destinations_down": len(held.down),
             "connections_paused": len(held.paused),
-            **{f"events_{name}": count for name, count in self._machine.rules.counts().items()},
+            **{f"events_{name}": count for name, count in self._machine.backlog.counts().items()},
             "inspector_failures": self._node.outages.inspector_failures,
             "rules_broken": len(status["broken_rules"]),
             "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"]),
         }
+
+    def measure_labeled(self) -> Iterable[tuple[str, Mapping[str, float]]]:
+        return worst_named(
+            (name.removeprefix(CONNECTION), {f"connection_events_{state}": counts[state] for state in STATES})
+            for name, counts in self._machine.backlog.by_destination().items()
+            if name.startswith(CONNECTION)
+        )

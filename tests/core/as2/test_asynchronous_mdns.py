@@ -82,7 +82,7 @@ def test_a_wait_is_neither_overdue_nor_affected_by_an_outage(r):
     time_out(r, HOUR_MS // 2)
     r.ok(c.DestinationReport("connection acme", UNREACHABLE, r.index))
     assert r.ok(c.EventsExpire(event(r).member, "r", "connection acme")) == {"events": 0}
-    assert not any(group.by_rule for group in r.machine.backlog.delayed(3, r.now_ms, r.now_ms, ()))
+    assert "awaiting" in {group.kind for group in r.machine.backlog.groups()}
     assert not r.due(2 * HOUR_MS) and "receipt (MDN) of acme" in r.machine.events.blocker(event(r))
     answer(r, message)
     assert event(r).step == 1
@@ -95,9 +95,13 @@ def test_a_missing_mdn_fails_the_event_and_a_late_one_completes_it(r, after_ms):
     r.ok(c.As2MdnIgnored(1, message := send(r), "it is not signed"))
     time_out(r, after_ms)
     assert "did not arrive" in event(r).error and "not signed" in event(r).error
-    assert (r.machine.backlog.failed(), r.machine.as2.messages.get(message).state, r.due()) == ({"r": 1}, "failed", [2])
+    assert (r.machine.backlog.counts()["held"], r.machine.as2.messages.get(message).state, r.due()) == (
+        1,
+        "failed",
+        [2],
+    )
     answer(r, message)
-    assert (r.machine.backlog.failed(), event(r).step, r.due()) == ({}, 1, [1])
+    assert (r.machine.backlog.counts()["held"], event(r).step, r.due()) == (0, 1, [1])
 
 
 def test_an_mdn_or_its_timeout_updates_the_last_result_of_the_connection(r):

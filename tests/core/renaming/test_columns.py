@@ -37,7 +37,7 @@ UNRELATED = columns("""
     held passed; holds name; host_keys line; imported stamp; keeper_requests proofs keeper; keepers name proof;
     link_contents path; link_details message; link_pending name; link_recipients mail_problem; link_uses name path;
     lookups name; members id name version home_mode zone; memberships of_group; misses name names;
-    missing_files marker;
+    missing_files marker; event_counts destination;
     open_journals id name; opens path; own_keys sources; password_tokens sent_to mail_state; plans code;
     policies archive; provider client_id scope claim grants; pull_jobs name former_connections; reference_log echo;
     restored_trees snapshot; resumable link metadata; revoked_proofs authority what; rules name;

@@ -279,7 +279,7 @@ def test_only_a_batch_that_waits_too_long_for_its_marker_needs_attention(r):
     r.rule(**MARKED)
     r.rule("daily", batch_schedule="daily")
     send(r, "a")
-    assert not any(one.by_rule for one in r.machine.backlog.delayed(3, r.now_ms, r.now_ms + HOUR_MS, ()))
+    assert {group.kind for group in r.machine.backlog.groups()} == {"collecting"}
     assert [[entry.count for entry in batches.overdue(r.machine, r.now_ms + hours * HOUR_MS)] for hours in (3, 5)] == [
         [],
         [1],

@@ -127,7 +127,7 @@ def test_a_missing_mdn_needs_attention_a_retry_keeps_the_id_and_a_late_mdn_count
     upload(cluster, "c.hasty")
     first = taken(peer.received)
     failed = latest(cluster, "hasty", "error", "did not arrive")
-    wait_for("attention", lambda: "failed-events" in cluster.attention()[0])
+    wait_for("attention", lambda: "held-events" in cluster.attention()[0])
     cluster.run("event", "retry", str(failed["id"]))
     assert taken(peer.received).message.header("message-id") == first.message.header("message-id")
     latest(cluster, "hasty", "state", "failed")

@@ -176,7 +176,7 @@ async def test_failed_and_delayed_mail_have_their_own_attention_entries(w):
         "bob@example.org (550 unknown)"
     }
     assert entries(3_600_000)["delayed-mail"].startswith("1 mail message is delayed: ")
-    assert not any(events.by_rule for events in w.machine.backlog.delayed(1, w.now_ms, w.now_ms, ()))
+    assert not w.machine.backlog.of_rules()
     w.ok(c.ConfigSet(HOSTS_KEY, ""))
     assert HOSTS_KEY in entries()["mail-server"] and HOSTS_KEY in (await try_server(w))["answer"]
 

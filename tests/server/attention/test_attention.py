@@ -9,7 +9,6 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
 from raftmft.core.old_logs.commands import EventStep
-from raftmft.core.rules import backlog
 from raftmft.core.rules.commands import EventRetry
 from raftmft.features.rules.attention import LOST_SHOWN_MS, OVERDUE_MS
 from raftmft.features.rules.feature import RulesFeature
@@ -79,18 +78,10 @@ def test_an_old_event_is_overdue_or_retrying_but_not_both(r, entries):
     assert late["retrying-events"].name == "e"
     assert late["overdue-events"][1:5] == (
         4,
-        "4 events of rules a, b, c and 1 more have been waiting for more than 15 minutes.",
+        "4 events of rules a, b, c and 1 more are waiting, the oldest for more than 15 minutes.",
         "raftmft event list --waiting",
         "",
     )
-
-
-def test_a_long_queue_is_not_read_to_its_end(r, entries, monkeypatch):
-    monkeypatch.setattr(backlog, "MAX_EVENTS_EXAMINED", 2)
-    r.rule()
-    for name in "abc":
-        r.put(r.ann, name)
-    assert entries(2 * OVERDUE_MS)["overdue-events"].text.startswith("At least 2 events")
 
 
 def test_lost_events_are_shown_for_a_day(r, entries):

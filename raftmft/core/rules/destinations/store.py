@@ -153,7 +153,7 @@ class DestinationStore:
         ):
             yield (name := rows[0][0])
 
-    def waiting(self, name: str, most: int = MAX_COUNTED) -> int:
+    def waiting(self, name: str, most: int) -> int:
         """Returns the number of events whose next action goes to a destination, up to `most`."""
         return sum(
             row[0] for row in self.rows(f"SELECT count(*) FROM (SELECT 1 FROM {WAITING_FOR} ? LIMIT ?)", name, most)
