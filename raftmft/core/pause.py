@@ -1,12 +1,13 @@
 """The pause of a restored cluster, which lasts until an administrator runs `raftmft resume`.
 
 A restored state is older than the world around it. The disks of former members may have content that it does not
-reference, its waiting events may have been delivered already, and its audit log forks from the one that the syslog
+reference, its events may have been delivered already, and its audit log forks from the one that the syslog
 receiver has. The cluster that made the backup may even be running still. A restored cluster therefore serves clients,
 but its background tasks check `settings.is_paused` before they delete anything or contact another system.
 
 The pause is part of the replicated state, so it applies to members that join later and survives restarts. `apply`
-itself is unaffected: events are still created, and the retention clock keeps running.
+itself is unaffected: events are still created, and the retention clock keeps running. At the end of the pause, the
+backup's events are held for a decision (rules/holds.py).
 """
 
 from __future__ import annotations
@@ -15,13 +16,14 @@ import json
 from collections.abc import Callable
 from dataclasses import asdict, replace
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, RELEASE_0_7, Handlers
 from raftmft.core.lookups import scope_of
 from raftmft.core.members.commands import ClusterPause, ClusterResume
 from raftmft.core.members.rsa_keys import RSA_MIGRATED_MS
 from raftmft.core.outcome import Code
 from raftmft.core.retention.management import Retention
 from raftmft.core.rules.commands import EventRetry
+from raftmft.core.rules.event import HELD, RESTORED, UNKNOWN
 from raftmft.core.rules.events import AT_ONCE, MAX_RETRIED
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.core.rules.wiring import RulesDomain
@@ -41,6 +43,7 @@ NOTICE = (
 NOT_PAUSED = "the cluster is not paused, so there is nothing to resume; see raftmft status"
 MAX_SOURCE_CHARS = 300
 MAX_SNAPSHOT_CHARS = 80
+_HELD_UP_TO = "resume_held_up_to"
 
 
 @immutable
@@ -58,6 +61,17 @@ class Pause:
     backup_index: int
     last_event: int
     approved: str = ""
+
+    @property
+    def doubtful_events(self) -> str:
+        """The SQL for the events of rules that the old cluster may have delivered, and that are not HELD already.
+
+        They are those of the backup, and those of its files that were pending inspection.
+        """
+        return (
+            f"events WHERE +state != 'done' AND rule NOT GLOB ':*' AND hold != '{HELD}' AND "
+            f"(id <= {self.last_event:d} OR json_extract(facts, '$.sequence') <= {self.backup_index:d})"
+        )
 
     def droppable_events(self, level: int) -> str:
         """Returns the SQL for the waiting events of the backup, except for batches that have collected files since."""
@@ -115,6 +129,7 @@ class RestorePause:
             )
         )
         self._abandon_jobs()
+        self._state.db.execute("DELETE FROM settings WHERE key = ?", (_HELD_UP_TO,))
         # A restored cluster has a new CA, and so no certificate to preserve. The row exists only from level 14.
         self._state.db.execute("DELETE FROM settings WHERE key = ?", (RSA_MIGRATED_MS,))
         self._retention.keepers.forget(PAUSE)  # the backup may be that of a paused cluster
@@ -133,7 +148,7 @@ class RestorePause:
             self._store(replace(pause, approved=request))
         limit = MAX_RETRIED if self._settings.level >= RELEASE_0_4 else AT_ONCE
         dropped = self._drop_events(pause, command.actor, limit) if command.drop_events else 0
-        if dropped == limit:
+        if dropped == limit or self._hold_events(pause):
             return {"done": False, "more": True, "dropped": dropped}
         self._settings.put(PAUSE, "")
         self._retention.keepers.forget(PAUSE)
@@ -155,6 +170,20 @@ class RestorePause:
         ).fetchall()
         events.retry(EventRetry(tuple(number for (number,) in rows), drop=True, actor=actor))
         return len(rows)
+
+    def _hold_events(self, pause: Pause) -> bool:
+        """Holds some of the backup's events, in the order of their IDs. Returns whether there may be more."""
+        if self._settings.level < RELEASE_0_7:
+            return False
+        rows = self._state.db.execute(
+            f"SELECT id FROM {pause.doubtful_events} AND id > ? ORDER BY id LIMIT ?",
+            (self._settings.get(_HELD_UP_TO, 0), MAX_RETRIED),
+        ).fetchall()
+        for event in filter(None, (self._rules.events.get(number) for (number,) in rows)):
+            self._rules.holds.hold(event, UNKNOWN, RESTORED)
+        has_more = len(rows) == MAX_RETRIED
+        self._settings.put(_HELD_UP_TO, rows[-1][0] if has_more else 0)
+        return has_more
 
     def _store(self, pause: Pause) -> None:
         self._settings.put(PAUSE, json.dumps(asdict(pause), sort_keys=True))

@@ -30,7 +30,9 @@ def resume(client: Client, output: str, preview: Preview, drop_events: bool) -> 
     holds or write-once periods exist, and a member does not answer or has content from before the restore that no file
     refers to, two keepers must each run the command.
 
-    Connections that were paused in the backup stay paused. Sent files and drafts that are due are deleted within a day.
+    The backup's unfinished events are held, because the old cluster may have delivered them; see 'raftmft event list
+    --held'. Connections that were paused in the backup stay paused. Sent files and drafts that are due are deleted
+    within a day.
     """
     is_paused = client.get("/api/v1/status").get("paused") is not None
     preview.confirm("resume", "Resume the cluster?", always_ask=is_paused, drop_events=drop_events)

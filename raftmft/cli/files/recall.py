@@ -42,7 +42,7 @@ def remove(
     """Remove files that went to the wrong place.
 
     PATH is /USER/path or /:FOLDER/path. The preview says who has already downloaded a file, and what rules have done
-    with it. Sessions that have it open are disconnected, and its unfinished events are dropped. The command is refused
+    with it. Sessions that have it open are disconnected, and its unfinished events are held. The command is refused
     if a file was added or replaced after the preview. Unless audit.opens is strict, the preview lacks the last second's
     downloads.
 

@@ -20,6 +20,7 @@ _which = combined(
     click.argument("id", type=_ID, required=False),
     click.option("--rule", metavar="NAME", help="Select all failed events of this rule."),
     click.option("--waiting", is_flag=True, help="With --rule: include events that have not failed yet."),
+    click.option("--held", is_flag=True, help="With --rule: only the events that wait for a decision."),
 )
 
 
@@ -37,6 +38,7 @@ def event() -> None:
     "--failed", "state", flag_value="failed", help="Only events that have failed and are not retried automatically."
 )
 @click.option("--waiting", "state", flag_value="waiting", help="Only events that are queued or being retried.")
+@click.option("--held", "state", flag_value="held", help="Only events that wait for your decision: held and unknown.")
 @click.option("--rule", metavar="NAME", help="Only events of this rule.")
 @click.option("--before", type=_ID, metavar="ID", help="Only events older than the one with this ID.")
 @click.option(
@@ -53,7 +55,7 @@ def list_events(client: Client, output: str, **query: Any) -> None:
         output,
         value["events"],
         ("id", "time", "rule", "state", "of", "error"),
-        lambda one: (one["id"], second(one["facts"]["time"]), one["rule"], one["state"], _subject(one), _remark(one)),
+        _row,
     )
     if value["more"]:
         click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
@@ -78,9 +80,7 @@ def show(client: Client, output: str, number: int) -> None:
     exit_if_json(output, value)
     facts = value["facts"]
     omitted = ("facts", "date", "stem", "name", "history") + ("sent_name",) * (facts.get("sent_name") == facts["name"])
-    omitted += ("request",) * (not value["request"])
-    omitted += ("progress",) * (not value["progress"])
-    omitted += ("superseded",) * (not value["superseded"])
+    omitted += tuple(name for name in ("request", "progress", "superseded", "hold") if not value.get(name))
     omitted += ("files", "next_file") + ("names",) * bool(value.get("files"))
     if batch := value.pop("batch", None):
         facts |= {"count": batch["count"], "size": batch["size"], "names": facts["names"].replace("\n", ", ")}
@@ -107,12 +107,16 @@ def show(client: Client, output: str, number: int) -> None:
 @event.command(cls=PreviewedCommand, epilog="Example: raftmft event retry --rule orders --dry-run")
 @_which
 @click.option(
-    "--delivered", is_flag=True, help="With an ID: the partner has the file whose outcome is unknown. Go on after it."
+    "--delivered",
+    is_flag=True,
+    help="The partner has the file whose outcome is unknown. Go on after it. With --rule, this applies to the events "
+    "that 'raftmft resume' has held.",
 )
 def retry(client: Client, output: str, preview: Preview, delivered: bool, **which: Any) -> None:
     """Retry events now.
 
-    Select one event by its ID, or the failed events of a rule with --rule. They run with the rule's current actions,
+    Select one event by its ID, or the failed events of a rule with --rule, which omits held ones unless you add --held.
+    They run with the rule's current actions,
     and do not repeat a delivery that is finished and unchanged. Unfinished failure actions on the file are canceled,
     and all run again after another failure. A mail goes to its deferred recipients, or else to the refused ones.
     Private results are rebuilt, and delivery continues with the file that failed, or with the first if the destination
@@ -149,6 +153,11 @@ def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
     _check(which)
     preview.confirm("event drop", "Drop these events?", **which)
     _ask(client, output, "drop", which, "dropped")
+
+
+def _row(event: dict[str, Any]) -> tuple[Any, ...]:
+    state = event.get("hold") or event["state"]
+    return event["id"], second(event["facts"]["time"]), event["rule"], state, _subject(event), _remark(event)
 
 
 def _subject(event: dict[str, Any]) -> str:

@@ -169,7 +169,7 @@ _rule_options = combined(
         metavar="FOLDER",
         help="For the inspect trigger: the folder that receives rejected files; 'none' deletes them.",
     ),
-    click.option("--enabled/--disabled", default=None, help="Whether the rule creates events."),
+    click.option("--enabled/--disabled", default=None, help="Whether the rule creates and runs events."),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
 
@@ -259,9 +259,9 @@ def show(client: Client, output: str, name: str) -> None:
 def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
     """Change a rule.
 
-    NAME is the rule. Settings that you omit are kept. Events that are already waiting keep their old actions until you
-    run 'raftmft event retry'. If you turn batches off, an open one waits for 'raftmft event close'. A disabled rule
-    collects no files, but its schedule still closes open batches.
+    NAME is the rule. Settings that you omit are kept. Waiting events follow the change, and repeat no finished action.
+    If you turn batches off, an open one waits for 'raftmft event close'. A disabled rule holds its events and collects
+    no files, but its schedule still closes open batches.
     """
     _report(output, client.call("PATCH", _route(name), _body(fields)), f"rule {name} changed")
 

@@ -149,6 +149,10 @@ class MessageStore:
         """Returns the messages that an event has sent, oldest first."""
         return self.select("event > 0 AND event = ? ORDER BY id", event)
 
+    def is_unanswered(self, event: int) -> bool:
+        """Returns whether the outcome of one of an event's messages is unknown."""
+        return any(message.outcome == UNKNOWN and message.state not in DELIVERED for message in self.of_event(event))
+
     def is_unsettled(self, event: int, state: str) -> bool:
         """Returns whether the partner may have a message that an event in this state does not count as delivered."""
         outcomes = [message.outcome for message in self.of_event(event)]

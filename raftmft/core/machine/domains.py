@@ -109,6 +109,7 @@ class Domains:
         self.logo = Logo(context)
         self._acme = AcmeOrders(context, members.registry)
         self.file_restore = RestoreHandlers(state, fs, trash, rules.registry, audit)
+        trash.on_replace = partial(rules.holds.undo, "a restore has replaced its file")
         self.imports = Imports(context, fs, trash, rules.registry)
         self.expectations = Expectations(context, fs, rules, self.mail)
         self.resumable = ResumableUploads(context, fs)
@@ -132,7 +133,7 @@ class Domains:
             trash,
             self.file_restore,
             identity.sessions,
-            rules.events,
+            rules,
             self.batches.store,
             self.expectations,
             self.unrenamed,
@@ -156,6 +157,7 @@ class Domains:
         preconditions = Preconditions(state, fs.namespace, fs.uploads, self._handlers)
         archives = Archives(state, fs.namespace, fs.opens.downloads, audit)
         self.as2 = As2Domain(context, fs, identity, rules, inspection, self._handlers)
+        rules.holds.is_unanswered = self.as2.messages.is_unanswered
         self.batches.is_unconfirmed = lambda event: (
             bool(actions.deliveries.unconfirmed(event.id)) or self.as2.messages.is_unsettled(event.id, event.state)
         )
@@ -283,6 +285,7 @@ class Domains:
         self.events = rules.events
         self.block_events = rules.block_events
         self.backlog = rules.backlog
+        self.following = rules.following
         self.waits = rules.waits
         self.triggers = rules.triggers
         self.inspection = inspection.verdicts

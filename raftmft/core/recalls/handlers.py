@@ -41,7 +41,7 @@ from raftmft.core.retention.restore.handlers import RestoreHandlers
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.rules.batches.store import BatchStore
 from raftmft.core.rules.commands import EventRetry
-from raftmft.core.rules.events import Events
+from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
@@ -61,7 +61,7 @@ class Recalls:
         trash: TrashStore,
         restores: RestoreHandlers,
         sessions: Sessions,
-        events: Events,
+        rules: RulesDomain,
         batches: BatchStore,
         expectations: Expectations,
         unrenamed: UnrenamedUploads,
@@ -74,7 +74,7 @@ class Recalls:
         self._gate = fs.namespace.gate
         self._uploads = fs.uploads
         self._sessions = sessions
-        self._events = events
+        self._rules = rules
         self._batches = batches
         self._expectations = expectations
         self._unrenamed = unrenamed
@@ -160,9 +160,8 @@ class Recalls:
         for upload, _ in writers:
             self._uploads.abandon(upload)
         sessions = self._sessions.end_each(sorted({*readers, *(session for _, session in writers)}), SESSION_ENDED)
-        events = [] if command.keep_events else [number for number, _ in self._queries.events(command.version)]
+        events = [] if command.keep_events else self._stop_events(command)
         again = AT_ONCE in (len(readers), len(writers), len(events))
-        self._events.retry(EventRetry(tuple(events), drop=True, actor=command.actor))
         for listed in () if command.keep_events else self._queries.lists(command.version):
             if batch := self._batches.unstarted(listed.event):
                 for entry in self._batches.entries(batch, "position = ?", listed.position):
@@ -170,6 +169,14 @@ class Recalls:
                     self._batches.add_gap(batch, entry.name, reason="was removed by an administrator")
                     events.append(batch.event)
         return {"sessions": sessions, "why": SESSION_ENDED, "events": events, "again": again}
+
+    def _stop_events(self, command: FileRecall) -> list[int]:
+        if self._queries.holds_events:
+            what = f"an administrator has {MOVED if command.to else REMOVED} its file"
+            return self._rules.holds.undo(what, command.inode, command.version, AT_ONCE)
+        events = [number for number, _ in self._queries.stopped_events(command.inode, command.version)]
+        self._rules.events.retry(EventRetry(tuple(events), drop=True, actor=command.actor))
+        return events
 
     def _remove(self, command: FileRecall, source: RecallLocation, file: RestorePut) -> None:
         namespace = self._namespace

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.core.command import Path
+from raftmft.core.command import RELEASE_0_7, Path
 from raftmft.core.fs.granted_directories import check_not_granted
 from raftmft.core.fs.namespace import DIRECTORY, not_a_directory
 from raftmft.core.fs.wiring import FsDomain
@@ -16,6 +16,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.restore.handlers import has_partials, is_busy
+from raftmft.core.rules import holds
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -160,8 +161,15 @@ class RecallQueries:
             AT_ONCE,
         )
 
-    def events(self, version: int) -> list[tuple[int, str]]:
-        """Returns (event, rule) for the unfinished events whose file or result is this version."""
+    @property
+    def holds_events(self) -> bool:
+        """Whether a recall holds the events of its file. Below feature level 16, it drops them."""
+        return self._profiles.catalog.level >= RELEASE_0_7
+
+    def stopped_events(self, file: int, version: int) -> list[tuple[int, str]]:
+        """Returns (event, rule) for the unfinished events that a recall of this inode and version stops."""
+        if self.holds_events:
+            return holds.of_file(self._state.db, file, version, AT_ONCE)
         return self._rows(
             f"{_OWN_EVENTS} > 0 UNION {_OWN_EVENTS} = 0 AND file != 0 UNION SELECT id, rule FROM event_results r CROSS "
             "JOIN events ON id = event WHERE max(r.file_version, 1) = ?1 ORDER BY 1 LIMIT ?2",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from raftmft.core.audit.kinds import RESTORED
@@ -59,6 +60,8 @@ class TrashStore:
         self._policies = namespace.gate.policies
         self._rows = self._policies.rows
         self._admission = Admission(state, namespace)
+        self.on_replace: Callable[[int], object] = lambda file: None
+        """Is called before an administrator's restore replaces a file."""
 
     def kept(
         self, where: str, *, trash: bool, after: int, limit: int, contains: str = "", sort: str = "", offset: int = 0
@@ -139,6 +142,7 @@ class TrashStore:
                 raise Refuse(Code.IS_A_DIRECTORY, f"{clipped(target)} is a directory; give --to with a file's name")
             if not command.overwrite:
                 raise Refuse(Code.EXISTS, f"{clipped(target)} exists; give --overwrite, or another path by --to")
+            self.on_replace(there[0])
             namespace.unlink(parent, names[-1], there[0])
         file = self._admission.store(
             Version(

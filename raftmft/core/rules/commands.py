@@ -150,6 +150,32 @@ class EventRetry(Command):
     actor: str = ""
 
 
+@command(1250, RELEASE_0_7)
+class EventsFollow(Command):
+    """Moves events that `member` owns, and is not running, to their rule's current version. Value: {"events": int}."""
+
+    member: str
+    events: tuple[int, ...]
+
+
+@command(1251, RELEASE_0_7)
+class EventsHold(Command):
+    """Holds unfinished events for a decision. `what` says what an administrator has done. Value: {}."""
+
+    events: tuple[int, ...]
+    what: str
+
+
+@command(1252, RELEASE_0_7)
+class EventsConfirm(Command):
+    """Records an administrator's word that a lost cluster has made the deliveries of these events, which `resume` has
+    held. They continue with their actions on the cluster's own files. Value: {"events": int}.
+    """
+
+    events: tuple[int, ...]
+    actor: str
+
+
 @command(136, RELEASE_0_4)
 class RuleRewind(Command):
     """Follows a clock that was set back: the rule's schedule continues from `due_ms` at the latest. The time of its

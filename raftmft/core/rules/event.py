@@ -12,6 +12,11 @@ ALL_FILES = 1 << 40
 NO_STEP = 1 << 30
 HELD, UNKNOWN = HOLDS = ("held", "unknown")
 """Why a failed event awaits a decision (holds.py): it may be unwanted, or it may have delivered its file."""
+RESTORED = (
+    "the outcome is unknown, because the cluster was restored from a backup in which this event was not done; ask the "
+    "receiver, and retry the event, with --delivered if it has the file"
+)
+"""The error of an event that `resume` has held. It is part of the stored format, and cannot be reworded."""
 
 
 class StepRecord(NamedTuple):
@@ -113,6 +118,16 @@ class Event(NamedTuple):
     def content(self) -> Manifest:
         """The content of the file at the time of the event."""
         return Manifest(self.size, self.depth, self.ids)
+
+    @property
+    def is_set_aside(self) -> bool:
+        """Whether it is held because of a change or a restore, and not because of what its last attempt has found."""
+        return self.hold == HELD or self.is_restored
+
+    @property
+    def is_restored(self) -> bool:
+        """Whether `resume` has held it."""
+        return bool(self.hold) and self.error == RESTORED
 
     @property
     def is_provisional(self) -> bool:

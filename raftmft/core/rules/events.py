@@ -26,7 +26,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules import detached, retries
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake
 from raftmft.core.rules.destinations.store import DestinationStore
-from raftmft.core.rules.event import UNKNOWN
+from raftmft.core.rules.event import HELD, UNKNOWN
 from raftmft.core.rules.event import Event as Event
 from raftmft.core.rules.file_lists import ALL_LISTS, BATCH, NO_LIST, FileLists, comparable_lines
 from raftmft.core.rules.markers import SOURCE, markers_last, role_of
@@ -120,6 +120,11 @@ class Events:
     @property
     def _is_ordered(self) -> bool:
         return self._settings.level >= EVENT_ORDER
+
+    @property
+    def follow_rules(self) -> bool:
+        """Whether events follow the changes of their rules (following.py), and can be held (holds.py)."""
+        return self._settings.level >= RELEASE_0_7
 
     def _link_actions(self) -> list[Any]:
         rule = self._registry.all.get(self._options.get(LINK_MAIL_KEY))
@@ -547,6 +552,8 @@ class Events:
         state = WAITING if after.step < len(rule.spec["actions"]) else DONE
         if after.records:
             columns |= {"records": after.records, "files_done": after.files_done}
+        if state == DONE and self._settings.level >= RELEASE_0_7:
+            columns |= {"error": "", "size": 0, "depth": 0, "ids": b""}
         self.states.changed(after, state)
         self.end_turn(event, state, version=rule.version, step=after.step, **columns)
 
@@ -642,14 +649,15 @@ class Events:
 def page_of(
     db: sqlite3.Connection, state: str | None = None, rule: str | None = None, before: int = 1 << 62, limit: int = 100
 ) -> list[Event]:
-    """Like `Events.page`, for any connection. A search by `rule` can read all events, so it belongs in a thread."""
+    """Like `Events.page`, for any connection. The state HELD, which requires feature level 16, selects the failed
+    events that have a `hold`. A search for those, or by `rule`, can read all events, so it belongs in a thread.
+    """
+    in_state = "state = ?" if state else "? IS NULL"
+    if state == HELD:
+        in_state += " AND hold != ''"
+        state = FAILED
     return _select(
-        db,
-        f"{'state = ?' if state else '? IS NULL'} AND rule = coalesce(?, rule) AND id < ? ORDER BY id DESC LIMIT ?",
-        state,
-        rule,
-        before,
-        limit,
+        db, f"{in_state} AND rule = coalesce(?, rule) AND id < ? ORDER BY id DESC LIMIT ?", state, rule, before, limit
     )
 
 

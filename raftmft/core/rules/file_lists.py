@@ -57,6 +57,8 @@ BATCH_FACTS = (BATCH, "count", "names", SENDERS)
 (from feature level 15) their senders.
 """
 MAX_SENDERS = 20
+DEFERRED_HOLD = "deferred_hold"
+"""The fact of a batch that is held when it starts (holds.py): the kind of the hold, and its reason."""
 _LIST_FACTS = (*BATCH_FACTS, MARKER, SUBDIRECTORY, BASE, ENTRY, MADE_FROM, MADE_AT, LIST_BYTES, FORMER_NAMES, FILES_OF)
 _SHARED = (FILES_OF, *BATCH_FACTS)
 

@@ -15,7 +15,7 @@ from collections.abc import Collection
 from raftmft.core.command import RELEASE_0_6
 from raftmft.core.rules.event import ALL_FILES, Event, StepRecord
 from raftmft.core.rules.file_lists import Spec, comparable_lines, has_private_results, options_of, work_of
-from raftmft.core.rules.store import is_batched, kind_of
+from raftmft.core.rules.store import NOTIFICATIONS, is_batched, kind_of
 
 MAX_RECORDS = 64
 NOT_REPEATED = "not repeated, because it was finished before the rule was changed"
@@ -56,7 +56,7 @@ def is_skipped(spec: Spec, step: int) -> bool:
 
 def records_now(event: Event, spec: Spec) -> list[StepRecord]:
     """Returns a record for each step of the event's rule, followed by those of actions that the rule has lost."""
-    blank = _blank_records(spec)
+    blank = blank_records(spec)
     records = event.step_records or blank
     for step, described in enumerate(blank):
         stored = records[step]
@@ -69,6 +69,15 @@ def records_now(event: Event, spec: Spec) -> list[StepRecord]:
     return records
 
 
+def with_outside_steps_finished(event: Event, spec: Spec) -> list[StepRecord]:
+    """Like `records_now`, but as if the actions that send something out of the cluster had all been performed."""
+    records = records_now(event, spec)
+    for step, action in enumerate(spec["actions"]):
+        if kind_of(action) in ("push", "command", *NOTIFICATIONS) and not has_result(action):
+            records[step] = records[step]._replace(files=ALL_FILES, progress="")
+    return records
+
+
 def carried_over(event: Event, old: Spec, new: Spec, void: Collection[int]) -> list[StepRecord]:
     """Returns the records for the new definition. What the `void` steps of the old one have done does not count."""
     unclaimed = [
@@ -76,7 +85,7 @@ def carried_over(event: Event, old: Spec, new: Spec, void: Collection[int]) -> l
         for step, record in enumerate(records_now(event, old))
     ]
     spare_key = max(len(new["actions"]), *(record.key for record in unclaimed)) + 1
-    records = _blank_records(new)
+    records = blank_records(new)
     matched: dict[int, StepRecord] = {}
     # Equal actions, such as the pushes of two encryptions, are first told apart by where their input comes from.
     for needs_same_source in (True, False):
@@ -116,7 +125,8 @@ def _continued(before: StepRecord, blank: StepRecord, actions: list[Spec]) -> St
     return blank._replace(key=before.key, files=before.files, progress=before.progress)
 
 
-def _blank_records(spec: Spec) -> list[StepRecord]:
+def blank_records(spec: Spec) -> list[StepRecord]:
+    """Returns the records of a rule's steps before any has run."""
     records = []
     source = ""
     shape = ""

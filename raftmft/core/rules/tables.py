@@ -307,6 +307,7 @@ _DEPARTURES = (
 _HOLDS = (
     # See holds.py and following.py.
     "ALTER TABLE events ADD COLUMN hold TEXT NOT NULL DEFAULT ''",
+    "CREATE INDEX events_by_file ON events (file) WHERE file > 0 AND state != 'done'",
     "CREATE INDEX events_by_rule_version ON events (member, rule, version) WHERE state = 'waiting'",
 )
 

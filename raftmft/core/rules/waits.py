@@ -15,8 +15,9 @@ from raftmft.core.audit.kinds import SENT, ActionResult
 from raftmft.core.command import Handlers
 from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventAttempt, EventRetry, EventsTimeOut
-from raftmft.core.rules.event import Event, Wait
+from raftmft.core.rules.event import HELD, Event, Wait
 from raftmft.core.rules.events import FAILED, MAX_DELAY_MS, WAITING, Events
+from raftmft.core.rules.holds import DECIDE, EventHolds
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.tables import AWAITING
 from raftmft.core.state import State
@@ -29,11 +30,14 @@ _AWAITING = f"events INDEXED BY events_awaiting WHERE blocked = {AWAITING}"
 class Waits:
     """Begins and ends the waits. `on_timeout` gets the token and may extend the error; `report` ends the step."""
 
-    def __init__(self, state: State, registry: RuleRegistry, events: Events, attempts: EventAttempts) -> None:
+    def __init__(
+        self, state: State, registry: RuleRegistry, events: Events, attempts: EventAttempts, holds: EventHolds
+    ) -> None:
         self._state = state
         self._registry = registry
         self._events = events
         self._attempts = attempts
+        self._holds = holds
         self.on_timeout: Callable[[int, str], str] = lambda token, error: error
         self.report: Callable[[EventAttempt], object] = attempts.apply
         self.handlers: Handlers = {EventsTimeOut: self._time_out}
@@ -86,6 +90,8 @@ class Waits:
             self._events.end_turn(event, WAITING, step=event.step, attempts=0)
             turn += 1
         self.report(EventAttempt(event.id, turn, action=wait.action, answer=answer, result=wait.result))
+        if event.hold == HELD and (after := self._events.get(event.id)) and after.state == WAITING:
+            self._holds.hold(after, HELD, f"it was held while it waited for {wait.text}, which has arrived; {DECIDE}")
 
     def fail(self, event: Event, error: str) -> None:
         """Fails the event, or replaces the error of one that has already failed."""
@@ -95,8 +101,9 @@ class Waits:
             self.report(EventAttempt(event.id, event.turn, error, 0, event.wait.action, error, event.wait.result))
 
     def remark(self, event: Event, error: str) -> None:
-        """Shows an error without ending the wait."""
-        self._state.db.execute("UPDATE events SET error = substr(?, 1, 500) WHERE id = ?", (error, event.id))
+        """Shows an error without ending the wait. The reason of a hold stays."""
+        if event.hold != HELD:
+            self._state.db.execute("UPDATE events SET error = substr(?, 1, 500) WHERE id = ?", (error, event.id))
 
     def _time_out(self, _command: EventsTimeOut) -> dict[str, Any]:
         for _ in range(MAX_TIMED_OUT):

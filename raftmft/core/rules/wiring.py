@@ -9,9 +9,11 @@ from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.backlog import Backlog
 from raftmft.core.rules.blocks import BlockEvents
+from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.departures import Departures
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.failures import Failures
+from raftmft.core.rules.following import Following
 from raftmft.core.rules.holds import EventHolds
 from raftmft.core.rules.move_budget import MoveBudget
 from raftmft.core.rules.registry import RuleRegistry
@@ -28,15 +30,25 @@ class RulesDomain:
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
         self.attempts = EventAttempts(settings, self.registry, self.events, audit)
-        self.holds = EventHolds(state, self.events, self.attempts)
-        self.waits = Waits(state, self.registry, self.events, self.attempts)
+        self.holds = EventHolds(state, self.registry, self.events, self.attempts, Deliveries(state, fs.namespace))
+        self.following = Following(state, self.registry, self.events, self.holds)
+        self.waits = Waits(state, self.registry, self.events, self.attempts, self.holds)
         self.failures = Failures(state, settings, self.registry, self.events)
         self.backlog = Backlog(state, settings, self.registry)
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events, Departures(state, settings))
         self.block_events = BlockEvents(state, fs.namespace, self.events, self.triggers)
         self.move_budget = MoveBudget(state, settings, fs.namespace, self.registry, self.triggers)
         audit.listener = self.triggers.recorded
-        self.handlers = combine(self.registry, self.events, self.attempts, self.waits, self.triggers, self.block_events)
+        self.handlers = combine(
+            self.registry,
+            self.events,
+            self.attempts,
+            self.holds,
+            self.following,
+            self.waits,
+            self.triggers,
+            self.block_events,
+        )
 
     def with_triggers(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers of an upload, to decide when its event is created."""

@@ -104,18 +104,16 @@ class Effects:
             yield f"Just downloaded, at least in part, by {some_of(names)}."
 
     def _add_events(self, impact: Impact) -> None:
-        own = {one for file in self._files for one in self._queries.events(file.version)}
+        own = {one for file in self._files for one in self._queries.stopped_events(file.inode, file.version)}
         lists = [one for file in self._files for one in self._queries.lists(file.version) if one[:2] not in own]
         batches = {one[:2] for one in lists if one.position is not None}
-        continuing = {one[:2] for one in lists if one.position is None}
+        continuing = {one[:2] for one in lists if one.position is None and not self._queries.holds_events}
         if self._plan.request.keep_events:
             continuing |= own | batches
         elif own:
             impact.count("events", Amount(len(own)))
-            impact.warnings.append(
-                f"Drops the unfinished {_events(own)}. A running action may still finish. To "
-                "deliver a restored or moved file, use raftmft rule run."
-            )
+            verb = "Holds" if self._queries.holds_events else "Drops"
+            impact.warnings.append(f"{verb} the unfinished {_events(own)}. A running action may still finish.")
         if batches - continuing:
             impact.warnings.append(
                 f"Leaves the waiting batch in {_events(batches - continuing)}. A batch with a "

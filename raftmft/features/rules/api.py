@@ -125,7 +125,7 @@ class RulesApi:
             ApiOperation(
                 "PATCH",
                 one,
-                "Change the given fields of a rule; waiting events keep their original actions",
+                "Change the given fields of a rule; the unfinished actions of waiting events follow the change",
                 self._set,
                 _SET,
                 body=(*BODY, VERSION),

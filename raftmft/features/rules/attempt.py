@@ -44,7 +44,6 @@ from raftmft.features.rules import corrections, results, specs
 from raftmft.features.rules.actions.base import ActionJob, Facts, File
 from raftmft.features.rules.actions.files import exists_of, target_of
 from raftmft.features.rules.actions.push_as2 import As2Push, terms_of
-from raftmft.features.rules.destinations import with_current_login
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import has_result
 from raftmft.features.rules.inspection import InspectionRunner, NotInspected, Read
@@ -109,7 +108,6 @@ class Attempt:
         self._redo = redo
         spec = self._machine.rules.spec_of(event.version)
         self._step = redo or event.step + 1
-        spec = with_current_login(self._machine, event.rule, spec, self._step - 1)
         self._name, self._kind, self._options = specs.opened_step(spec, self._step, services.vault)
         if event.version < 0 and self._options.get("exists") == "" and exists_of(self._options) != OVERWRITE:
             self._options["exists"] = NUMBER  # an error folder gets the same names again and again

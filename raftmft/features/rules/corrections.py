@@ -166,7 +166,16 @@ class _Guard:
         if progress.stage != PushStage.CLOSING:
             await self._job.save_progress(text)
         elif not self._is_refused:
+            await self._check_wanted()
             await self.claim(f"push {text}", is_sent=True)
+
+    async def _check_wanted(self) -> None:
+        """Raises Failed if the rule no longer asks for this push, and its file cannot have appeared yet."""
+        if self.has_claimed or self._job.machine.following.is_wanted(self._file):
+            return
+        self._is_refused = True
+        await self.remove([self.temporary] if self.temporary else [])
+        raise Failed("the push was canceled, because its rule was changed or disabled")
 
     async def claim(self, progress: str = "", *, is_sent: bool, replaces: bool = True) -> None:
         """Returns when the push may change the target. Raises Failed or RaftmftError."""

@@ -1,4 +1,4 @@
-"""What administrators see of destinations that are down or paused, and which login their waiting events use."""
+"""What administrators see of destinations that are down or paused."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.backlog import EventGroup, by_rule
 from raftmft.core.rules.destinations.health import Destination
 from raftmft.core.rules.destinations.names import CONNECTION, label_of
-from raftmft.core.rules.destinations.store import target_of_action
 from raftmft.core.rules.events import WAITING
 from raftmft.node.api.attention import MAX_NAMED, AttentionEntry, clipped_error, command_for, named, only
 from raftmft.text.ages import age_text
@@ -19,20 +18,6 @@ from raftmft.text.display import counted
 
 RETRYING = "retrying-events"
 PAUSED = "paused-connections"
-
-
-def with_current_login(machine: Machine, rule: str, spec: dict[str, Any], step: int) -> dict[str, Any]:
-    """Returns an event's `spec` with the credentials that a step has now, if nothing else about it has changed.
-
-    Otherwise, the waiting events would try an old password, and keep the destination down for the new ones.
-    """
-    actions = spec["actions"]
-    action = actions[step]
-    if not target_of_action(action).has_login:
-        return spec
-    now = current.spec if (current := machine.rules.all.get(rule)) else {}
-    same = [one for one in (*now.get("actions", ()), *now.get("on_failure", ())) if one["line"] == action["line"]]
-    return spec | {"actions": [*actions[:step], same[0], *actions[step + 1 :]]} if same and action not in same else spec
 
 
 def hold_text(machine: Machine, action: dict[str, Any], now_ms: int) -> str:

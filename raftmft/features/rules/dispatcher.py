@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.rules.commands import EventsFollow
 from raftmft.core.rules.destinations.commands import DestinationReport, EventsExpire, EventsRoute
 from raftmft.core.rules.destinations.health import BROKEN, REACHED, REFUSED, UNREACHABLE, Destination
 from raftmft.core.rules.destinations.names import CLUSTER_MAIL, ActionTarget, is_mail_account
@@ -110,6 +111,9 @@ class Dispatcher:
         self._used: Counter[str] = Counter()
         self._changed_rules: set[str] = set()
         self._changed: set[str] = set()
+        self._outdated: set[str] = set()
+        """The rules that may have events under a former version, other than those in `_following`."""
+        self._following: set[str] = set()
         self._wake = trio.Event()
         state.subscribe(self._applied)
         state.on_installed(lambda: self._wake.set())
@@ -128,6 +132,9 @@ class Dispatcher:
                     rules |= {name async for name in walk.over(self._events.waiting_rules(self._me), 4)}
                     all_at = trio.current_time() + max(every_s, len(rules) / RULES_PER_S)
                     self._changed.update(self._queues)
+                    self._outdated |= rules
+                async for rule in walk.over(list(self._outdated), QUERY_COST):
+                    self._begin_following(rule)
                 async for rule in walk.over(rules, QUERY_COST):
                     for name in self._store.queues(self._me, rule):
                         key = MAIL if rule == MAIL and not name else name
@@ -149,6 +156,7 @@ class Dispatcher:
         slot.began = self._machine.applied
         return (
             one.member in ("", self._me)
+            and self._machine.following.may_start(slot.event)
             and not one.holds(slot.target.subject, now_ms())
             and (slot.capacity == "probe" or not one.is_down_for(slot.target.subject))
         )
@@ -214,6 +222,10 @@ class Dispatcher:
         urgent = self._urgent(rule, one.name)
         due = urgent or self._due(rule, one.name, running + 1)
         if not due or not (event := self._events.get(due[0])) or not (current := self._machine.rules.of_events(rule)):
+            queues.rules.pop(rule, None)
+            return False
+        if not self._machine.following.may_start(event):
+            self._begin_following(rule)
             queues.rules.pop(rule, None)
             return False
         if (
@@ -306,6 +318,27 @@ class Dispatcher:
             self._used["command"] -= 1
             self._queues[key].is_committing = False
             self._changed.add(key)
+            self._wake_for(rule)
+
+    def _begin_following(self, rule: str) -> None:
+        """Moves the events that are not running to the current version of their rule, wherever they wait."""
+        self._outdated.discard(rule)
+        if rule in self._following or len(self._following) >= MAX_COMMANDS:
+            return
+        outdated = self._machine.following.outdated(self._me, rule, now_ms(), MAX_RETRIED + len(self._busy))
+        if idle := tuple(number for number in outdated if number not in self._busy)[:MAX_RETRIED]:
+            self._following.add(rule)
+            self._nursery.start_soon(self._follow, rule, EventsFollow(self._me, idle))
+
+    async def _follow(self, rule: str, command: EventsFollow) -> None:
+        """None of these events starts meanwhile, because they are outdated."""
+        try:
+            await self._epoch.value(command)
+        except RaftmftError:
+            await trio.sleep(self._every_s)
+        finally:
+            self._following.discard(rule)
+            self._outdated.add(rule)
             self._wake_for(rule)
 
     def _connected(self, key: str) -> None:

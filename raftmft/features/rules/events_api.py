@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from functools import partial
+from itertools import batched
 from typing import Any
 
 from raftmft.cluster.walks import QUERY_COST, Walk
@@ -13,10 +14,11 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.outcome import Code
-from raftmft.core.rules.commands import BatchClose, EventRetry
+from raftmft.core.rules.commands import BatchClose, EventRetry, EventsConfirm
 from raftmft.core.rules.corrections.commands import PushConfirm
 from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.detached import ORIGINAL_TIME, REQUEST
+from raftmft.core.rules.event import HELD
 from raftmft.core.rules.events import DONE, FAILED, HELD_MS, MAX_RETRIED, STATES, WAITING, Event, page_of
 from raftmft.core.rules.tables import AWAITING
 from raftmft.errors import RaftmftError
@@ -31,7 +33,7 @@ from raftmft.features.rules.unpacking import progress_text
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
-from raftmft.node.config.impact import SHAPE, Impact
+from raftmft.node.config.impact import SHAPE, Impact, some_of
 from raftmft.node.config.view import read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
@@ -44,6 +46,7 @@ EVENT = {
     "rule": str,
     "request": str,
     "state": str,
+    "hold": str,
     "member": str,
     "actions_done": int,
     "attempts": int,
@@ -63,6 +66,7 @@ _WHICH = (
     _ID,
     Field("rule", "text", "instead of id: select all failed events of this rule"),
     Field("waiting", "flag", "with rule: also select its waiting events"),
+    Field("held", "flag", "with rule: select only the events that wait for a decision"),
 )
 
 
@@ -94,7 +98,9 @@ class EventsApi:
                 self._list,
                 {"events": [EVENT], "more": bool, "missed": int},
                 query=(
-                    Field("state", "text", "only events in this state", choices=STATES),
+                    Field(
+                        "state", "text", "only events in this state; held ones are also failed", choices=(*STATES, HELD)
+                    ),
                     _RULE,
                     Field("before", "whole", "only events before this id"),
                     limit_field("events", 100),
@@ -125,7 +131,7 @@ class EventsApi:
                 partial(self._retry, False),
                 {"events": int},
                 OPERATOR,
-                body=(*_WHICH, Field("delivered", "flag", "with id: the push whose outcome is unknown has arrived")),
+                body=(*_WHICH, Field("delivered", "flag", "the delivery whose outcome is unknown has arrived")),
             ),
             ApiOperation(
                 "GET",
@@ -157,7 +163,9 @@ class EventsApi:
         }
 
     async def _page(self, **query: Any) -> list[Event]:
-        if query.get("rule") is None:
+        if query.get("state") == HELD and not self._machine.events.follow_rules:
+            return []
+        if query.get("rule") is None and query.get("state") != HELD:
             return self._machine.events.page(**query)
         return await read_view(self._machine.path, lambda view: page_of(view.db, **query))
 
@@ -193,18 +201,17 @@ class EventsApi:
                 raise errors[0]
             return await self._epoch.value(EventRetry((event.id,), drop, call.actor))
         if body.get("delivered"):
-            raise BadRequest("delivered applies to one event; give its id")
+            return await self._confirm_all(body, call.actor)
         selected: list[int] = []
         reasons: list[str] = []
         async for page in self._pages(body):
             if drop:
                 selected += [event.id for event in page]
                 continue
-            ids, errors = await self._checks.retry([event for event in page if not self._needs_id(event)])
+            omitted = {event.id: event for event in page if self._is_omitted(event, body)}
+            ids, errors = await self._checks.retry([event for event in page if event.id not in omitted])
             selected += ids
-            reasons += [
-                f"event {event.id}: {event.error}" for event in page if event.state == FAILED and self._needs_id(event)
-            ]
+            reasons += [f"event {event.id}: {event.error}" for event in omitted.values() if event.state == FAILED]
             reasons += map(str, errors)
         selected.sort(reverse=drop)  # so that a marker never runs between two entries, without its data
         count = 0
@@ -223,20 +230,33 @@ class EventsApi:
                 return Impact(refusal=refusal).document()
             preview.add(event)
             return preview.impact().document()
-        left_out = []
+        left_out: dict[str, list[str]] = {}
         async for page in self._pages(call.query):
             async for listed in Walk().over(page, QUERY_COST):
                 if (event := self._machine.events.get(listed.id)) is None or event.state == DONE:
                     continue
-                if not self._needs_id(event):
+                if not self._is_omitted(event, call.query):
                     preview.add(event)
                 elif event.state == FAILED:
-                    left_out.append(f"Does not retry event {event.id}: {event.error}.")
+                    left_out.setdefault(event.error, []).append(f"event {event.id}")
         impact = preview.impact()
-        impact.lines += left_out
+        impact.lines += [f"Does not retry {some_of(events)}: {error}." for error, events in left_out.items()]
         return impact.document()
 
+    async def _confirm_all(self, which: dict[str, Any], actor: str) -> Any:
+        restored = sorted([event.id async for page in self._pages(which) for event in page if event.is_restored])
+        if not restored:
+            raise BadRequest(
+                "with a rule, delivered applies only to the events that raftmft resume has held; give an id"
+            )
+        count = 0
+        for ids in batched(restored, MAX_RETRIED, strict=False):
+            count += (await self._epoch.value(EventsConfirm(ids, actor)))["events"]
+        return {"events": count}
+
     async def _confirm(self, event: Event, actor: str) -> Any:
+        if event.is_restored:
+            return await self._epoch.value(EventsConfirm((event.id,), actor))
         for message in self._machine.as2.messages.of_event(event.id):
             if message.outcome == UNKNOWN and message.state not in DELIVERED:
                 raise Rejected(Code.CONFLICT, f"run raftmft as2 message settle {message.id} arrived, and then retry")
@@ -257,7 +277,8 @@ class EventsApi:
         return event
 
     async def _pages(self, which: dict[str, Any]) -> AsyncIterator[list[Event]]:
-        for state in (WAITING, FAILED) if which.get("waiting") else (FAILED,):
+        failed = HELD if which.get("held") else FAILED
+        for state in (WAITING, failed) if which.get("waiting") else (failed,):
             before = 1 << 62
             while page := await self._page(state=state, rule=which["rule"], before=before, limit=MAX_RETRIED):
                 yield page
@@ -270,6 +291,12 @@ class EventsApi:
             f"event {event.id} is a batch that has not started; to run it with the files that it has, use raftmft "
             f"event close {event.id}"
         )
+
+    def _is_omitted(self, event: Event, which: dict[str, Any]) -> bool:
+        """Returns whether a retry of a whole rule omits an event. Only a request for held events releases them."""
+        if event.is_set_aside:
+            return not which.get("held")
+        return self._needs_id(event)
 
     def _needs_id(self, event: Event) -> bool:
         """A fragment, an incomplete batch, and a file that may have arrived are not retried with their whole rule."""
@@ -299,6 +326,7 @@ class EventsApi:
             "id": event.id,
             "rule": event.rule,
             "state": event.state,
+            "hold": event.hold,
             "member": member.name if member else "",
             "actions_done": event.step,
             "attempts": event.attempts,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.command import RELEASE_0_7
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.core.rules.store import MAIL, RuleStore, triggers_of
@@ -36,27 +37,32 @@ async def add_resumed_work(impact: Impact, machine: Machine, pause: Pause, drop_
 
 
 def _add_events(impact: Impact, view: ConfigView, pause: Pause, drop_events: bool) -> None:
-    old = dict(view.rows(f"SELECT rule, count(*) FROM {pause.droppable_events(view.level)} GROUP BY rule"))
-    if mixed := view.total("events WHERE state = 'waiting' AND id <= ?", pause.last_event).number - sum(old.values()):
-        impact.warnings.append(
-            f"Keeps {counted(mixed, 'batch event')} with files from both the backup and the time "
-            "since the restore. The old cluster may have delivered the former; see raftmft event "
-            "list --waiting."
-        )
-    new = view.total("events WHERE state = 'waiting' AND id > ?", pause.last_event).number
-    sources = ["the cluster's own mail" if rule == MAIL else rule for rule in old]
-    events = f"{counted(sum(old.values()), 'event')} from the backup ({some_of(sources)})"
+    waiting = {number for (number,) in view.rows("SELECT id FROM events WHERE state = 'waiting'")}
+    old = dict(view.rows(f"SELECT id, rule FROM {pause.droppable_events(view.level)}"))
+    held = dict(view.rows(f"SELECT id, rule FROM {pause.doubtful_events}")) if view.level >= RELEASE_0_7 else {}
     if old and drop_events:
-        impact.count("events", Amount(sum(old.values())))
-        impact.lines.append(f"Drops {events}.")
-    elif old:
-        impact.count("repeated_events", Amount(sum(old.values())))
+        impact.count("events", Amount(len(old)))
+        impact.lines.append(f"Drops {_from_backup(old)}.")
+        held = {number: rule for number, rule in held.items() if number not in old}
+    elif repeated := {number: rule for number, rule in old.items() if number not in held}:
+        impact.count("repeated_events", Amount(len(repeated)))
         impact.warnings.append(
-            f"Delivers {events}, which the old cluster may have delivered already. To drop events "
+            f"Delivers {_from_backup(repeated)}, which the old cluster may have delivered already. To drop events "
             "from the backup instead, add --drop-events."
         )
-    if new:
+    if held:
+        impact.count("held_events", Amount(len(held)))
+        impact.lines.append(
+            f"Holds {_from_backup(held)} for your decision, because the old cluster may have delivered the files; "
+            "see raftmft event list --held."
+        )
+    if new := len(waiting - old.keys() - held.keys()):
         impact.lines.append(f"Delivers {counted(new, 'event')} from the time since the restore.")
+
+
+def _from_backup(rules: dict[int, str]) -> str:
+    sources = {"the cluster's own mail" if rule == MAIL else rule for rule in rules.values()}
+    return f"{counted(len(rules), 'event')} from the backup ({some_of(sorted(sources))})"
 
 
 async def _add_schedules(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:

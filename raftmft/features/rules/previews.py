@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import trio
 
+from raftmft.core.command import RELEASE_0_7
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
@@ -36,6 +37,7 @@ class RulePreviews(Previews):
                 Field("id", "whole", "the event's id", low=1),
                 Field("rule", "text", "instead of id: select all failed events of this rule"),
                 Field("waiting", "flag", "with rule: also select its waiting events"),
+                Field("held", "flag", "with rule: select only the events that wait for a decision"),
             ),
             self._route(
                 "inspection drop",
@@ -68,21 +70,23 @@ class RulePreviews(Previews):
             raise Rejected(Code.NOT_FOUND, missing("rule", rule))
         if number is not None and self._machine.events.get(number) is None:
             raise Rejected(Code.NOT_FOUND, missing("event", str(number)))
-        return await self._scan(event_drop, number, rule, call.query.get("waiting", False))
+        return await self._scan(
+            event_drop, number, rule, call.query.get("waiting", False), call.query.get("held", False)
+        )
 
     async def _inspection_drop(self, call: Call) -> Impact:
         return pending_file_drop(self._machine, call.query["id"])
 
 
-def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: bool) -> Impact:
-    """Previews dropping one event, or a rule's failed events and, with `waiting`, its waiting ones."""
+def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: bool, held: bool) -> Impact:
+    """Previews dropping one event, or a rule's failed or only its `held` events and, with `waiting`, its waiting ones."""
     size = "size + (SELECT coalesce(sum(size), 0) FROM batches WHERE event = id)"
     if number is not None:
         events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size=size)
     else:
-        events = view.total(
-            "events WHERE rule = ? AND state IN (?, ?)", rule, FAILED, WAITING if waiting else FAILED, size=size
-        )
+        is_held = "hold != ''" if view.level >= RELEASE_0_7 else "0"
+        is_chosen = f"(state = ? AND {is_held if held else 1}) OR (state = ? AND ?)"
+        events = view.total(f"events WHERE rule = ? AND ({is_chosen})", rule, FAILED, WAITING, waiting, size=size)
     impact = Impact()
     impact.lose("events", events)
     if events.number and number is not None:
@@ -119,7 +123,7 @@ def rule_removal(view: ConfigView, name: str, triggers: list[str], is_enabled: b
         impact.warnings.append(f"This also applies to {held.text('held_files')}.")
     if unfinished := view.total("events WHERE rule = ? AND state <> ?", name, DONE).number:
         impact.refusal = (
-            f"the rule has {counted(unfinished, 'unfinished event')}; disable it and wait, or first run "
+            f"the rule has {counted(unfinished, 'unfinished event')}; wait for them, or first run "
             f"raftmft event drop --rule {name} --waiting"
         )
     return impact

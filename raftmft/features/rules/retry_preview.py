@@ -6,7 +6,7 @@ from raftmft.core.as2.messages import NOT_MADE, REFUSED, UNKNOWN
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules import retries
 from raftmft.core.rules.destinations.names import label_of
-from raftmft.core.rules.event import ALL_FILES, StepRecord
+from raftmft.core.rules.event import ALL_FILES, HELD, StepRecord
 from raftmft.core.rules.events import FAILED, Event
 from raftmft.core.rules.file_lists import BATCH, options_of
 from raftmft.core.rules.store import NOTIFICATIONS, StoredRule, kind_of
@@ -88,7 +88,9 @@ class RetryPreview:
             self._lines.setdefault((len(records), _AS2_RETRIES[outcome]), []).append(name)
         if machine.events.order.markers.is_corrected(event):
             self._warn("A later upload to the same path has been delivered, so this may be outdated or a repeat:", name)
-        if needs_decision(machine, event):
+        if event.hold == HELD:
+            self._warn(f"This releases what was held because {event.error.partition(';')[0]}:", name)
+        if event.is_restored or needs_decision(machine, event):
             self._warn("The partner may already have the file. If so, use --delivered instead for", name)
 
     def impact(self) -> Impact:

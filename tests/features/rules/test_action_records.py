@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.audit.kinds import ActionResult, ActionStep
+from raftmft.core.audit.kinds import ActionResult, ActionStep, EventChange
 from raftmft.core.manifest import Manifest
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules.actions.base import PLACEHOLDERS, ActionKind
@@ -100,9 +100,8 @@ async def test_every_attempt_is_recorded_in_the_entry_that_reports_it(w, nursery
     ]
     assert len(w.commands) == 5
     [upload] = w.machine.audit.query(kind="publish")
-    assert {ActionStep.parse(one["target"])[:2] for one in w.machine.audit.query(kind="action")} == {
-        (1, upload["index"])
-    }
+    targets = [record["target"] for record in w.machine.audit.query(kind="action")]
+    assert {(ActionStep.parse(one) or EventChange.parse(one))[:2] for one in targets} == {(1, upload["index"])}
 
 
 async def test_a_failed_file_action_and_the_drop_of_its_event_are_recorded(w, nursery, autojump_clock):

@@ -93,6 +93,7 @@ class Starter:
         self.check = check
         self._trees = collector.trees
         self.is_unconfirmed: Callable[[Event], bool] = lambda event: False
+        self.on_start: Callable[[Event], None] = lambda event: None
         self.handlers: Handlers = {
             BatchesDue: self._close_due,
             BatchesStart: self._start_all,
@@ -375,6 +376,7 @@ class Starter:
                 records = self._events.after_retry(event, rule).records
                 store.rows("UPDATE events SET records = ? WHERE id = ?", records, event.id)
             store.start(batch, rule.version if is_batched(rule.spec) else event.version)
+            self.on_start(store.event_of(batch))
 
     def _repairable(self, batch: Batch) -> list[Batch]:
         """Returns the failed and stuck batches before a new one, newest first."""
@@ -392,7 +394,7 @@ class Starter:
             bool(self._stall(batch)),
             MAX_FAILED if self._registry.all[batch.rule].spec.get("batch_marker") else 0,
         )
-        found = list(map(Batch._make, rows))
+        found = [old for old in map(Batch._make, rows) if not store.event_of(old).is_set_aside]
         repeated = [old for old in found if not batch.files and store.event_of(old).facts["name"] == facts["name"]]
         return repeated or found
 

@@ -13,7 +13,7 @@ from raftmft.core.audit.kinds import FILE_REMOVED
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.batches.store import CLOSED, IN_LINE, MAX_FILES, MAX_GAPS, PART, Batch, BatchStore
 from raftmft.core.rules.events import FAILED, Event, Events
-from raftmft.core.rules.file_lists import SUBDIRECTORY, relative_path
+from raftmft.core.rules.file_lists import DEFERRED_HOLD, SUBDIRECTORY, relative_path
 from raftmft.core.rules.registry import Facts
 
 _BELOW = "rule = ?1 AND directory > ?2 || '/' AND directory < ?2 || '0'"
@@ -134,6 +134,8 @@ class Trees:
                 for name, reason in store.rows("SELECT name, reason FROM batch_gaps WHERE event = ?", part.event):
                     store.add_gap(batch, name and bytes_of(f"{subdirectory}/") + name, reason=reason)
                 store.update(part, files=0)
+                if hold := store.event_of(part).facts.get(DEFERRED_HOLD):
+                    self._events.restate(tree := store.event_of(batch), tree.facts | {DEFERRED_HOLD: hold})
                 self._events.delete(store.event_of(part))
             budget -= len(files) + PART_COST
         return max(budget, 0)

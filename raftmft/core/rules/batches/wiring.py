@@ -25,6 +25,7 @@ def wire_batches(context: Context, fs: FsDomain, rules: RulesDomain, inspection:
     events.collect = collector.add
     events.on_delay = collector.delayed
     events.on_end = starter.ended
+    starter.on_start = rules.holds.started
     events.on_state = starter.changed
     inspection.on_lost = collector.refused
     inspection.on_renamed = collector.renamed

@@ -101,7 +101,8 @@ class Claims:
             self._deliveries.put(record._replace(stage=DELIVERED, temporary=""))
         answer = f"{command.actor} has confirmed that the file arrived"
         self._attempts.apply(EventAttempt(event.id, event.turn + 1, answer=answer, result=command.result))
-        self._events.retry(EventRetry((event.id,), actor=command.actor))  # the rest follows the current rule
+        if not self._events.follow_rules:  # otherwise, the rest follows the current rule anyway
+            self._events.retry(EventRetry((event.id,), actor=command.actor))
         return {"events": 1}
 
     def _obstacle(self, file: Event, command: PushClaim, records: list[DeliveryRecord]) -> tuple[str, bool] | None:

@@ -7,6 +7,7 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import closing, suppress
 from datetime import UTC, datetime
+from itertools import batched
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -20,6 +21,9 @@ from raftmft.core.retention.commands import RestoreRecord
 from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.core.retention.restore.plan import CHANGES, Places, RestorePlan, RestoreStep
 from raftmft.core.retention.restore.planner import DELETING, Planner
+from raftmft.core.rules import holds
+from raftmft.core.rules.commands import EventsHold
+from raftmft.core.rules.events import MAX_RETRIED
 from raftmft.core.sqlite_errors import describe, log_sql_error
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError, first_exception
@@ -28,9 +32,11 @@ from raftmft.features.retention.file_restore.source import FileRestoreSource, Op
 from raftmft.features.retention.file_restore.support import for_each, scratch_database
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 from raftmft.node.config.impact import some_of
+from raftmft.node.config.view import read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.tasks import contain
 from raftmft.node.services.inspector import Inspector
+from raftmft.text.display import counted
 
 PLANNING = "planning"
 PLANNED = "planned"
@@ -180,9 +186,21 @@ class RestoreJob:
                     f"this includes what an administrator has removed or moved: {some_of(recalled)}; "
                     "run raftmft file remove afterward if users must not get it"
                 )
+        if held := len(await self._undone_events(planner.places)):
+            self.notes.append(
+                f"this holds {counted(held, 'unfinished event')} of later changes; see raftmft event list --held"
+            )
         self.totals = await self._blocking(self._plan.totals)
         self.places = planner.places
         return planner.places
+
+    async def _undone_events(self, places: Places) -> list[int]:
+        """Returns them newest first, so that holding one never lets the next one of its queue start."""
+        machine = self._services.machine
+        since_ms = self.time_ms
+        if since_ms is None or places.origin != places.destination or not machine.events.follow_rules:
+            return []
+        return await read_view(machine.path, lambda view: holds.changed_since(view.db, places.origin, since_ms))
 
     async def _find_lost(self) -> bool:
         """Marks the files that have the wanted content only by name, and returns whether there are any."""
@@ -225,6 +243,8 @@ class RestoreJob:
         trees = tuple(sorted({places.tree, *origin}))
         await epoch.value(RestoreRecord(f"{self._title()}: started", pin=trees, actor=self.request.actor))
         self._pinned = trees
+        for events in batched(await self._undone_events(places), MAX_RETRIED, strict=False):
+            await epoch.value(EventsHold(events, "a restore has undone the change that caused it"))
         executor = Executor(machine, epoch, self._services.inspection, source, places)
         last = None
         has_failures = False
