@@ -109,11 +109,26 @@ def test_only_the_events_of_the_backup_are_dropped_and_in_steps(w, monkeypatch):
         w.put(w.ann, name)
     w.pause()
     w.put(w.ann, "new", 7)
-    assert "Delivers 3 events from the backup (r)" in w.told() and "1 event from the time since" in w.told()
+    assert "Holds 3 events from the backup (r)" in w.told() and "1 event from the time since" in w.told()
     assert "Drops 3 events from the backup" in w.told(drop_events=True)
     assert w.ok(c.ClusterResume(True)) == {"done": False, "more": True, "dropped": 2} and w.machine.settings.is_paused
     assert w.ok(c.ClusterResume(True)) == {"done": True, "more": False, "dropped": 1}
     assert w.events() == ["upload /ann/new 7"]
+
+
+def test_the_unfinished_events_of_the_backup_are_held_as_unknown_and_in_steps(w, monkeypatch):
+    monkeypatch.setattr(pause_module, "MAX_RETRIED", 2)
+    w.rule()
+    for name in "abcd":
+        w.put(w.ann, name)
+    w.ok(c.EventAttempt(1, 0))
+    w.ok(c.EventAttempt(2, 0, "refused"))
+    w.pause()
+    w.put(w.ann, "new", 7)
+    assert w.ok(c.ClusterResume())["more"] and w.machine.settings.is_paused
+    assert w.ok(c.ClusterResume())["done"]
+    assert [event.hold for event in w.machine.events.page()[::-1]] == ["", "unknown", "unknown", "unknown", ""]
+    assert w.due() == [5]
 
 
 @pytest.mark.parametrize(

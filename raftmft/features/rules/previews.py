@@ -78,8 +78,8 @@ class RulePreviews(Previews):
         return pending_file_drop(self._machine, call.query["id"])
 
 
-def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: bool, held: bool) -> Impact:
-    """Previews dropping one event, or a rule's failed or only its `held` events and, with `waiting`, its waiting ones."""
+def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: bool, held: bool = False) -> Impact:
+    """Previews dropping one event, or a rule's failed or `held` events and, with `waiting`, its waiting ones."""
     size = "size + (SELECT coalesce(sum(size), 0) FROM batches WHERE event = id)"
     if number is not None:
         events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size=size)

@@ -122,16 +122,17 @@ async def test_the_preview_names_the_links_that_lose_and_gain_the_file(w, monkey
 
 
 @pytest.mark.parametrize("keep_events", [False, True])
-async def test_a_recalled_file_is_dropped_from_events_and_batches_unless_they_are_kept(w, keep_events):
+async def test_a_recall_holds_the_events_of_its_file_and_takes_it_from_batches_unless_they_are_kept(w, keep_events):
     w.rule()
     w.rule("batch", batch_marker="*.done")
     w.send("f/a")
     w.send("f/b", 20)
     text = (await w.preview("/:f/a", keep_events=keep_events))["text"]
-    assert ("Can still be" in text, "Drops" in text, "Leaves" in text) == (keep_events, *[not keep_events] * 2)
+    assert ("Can still be" in text, "Holds" in text, "Leaves" in text) == (keep_events, *[not keep_events] * 2)
     await w.recall("/:f/a", keep_events=keep_events)
     (batch,) = w.machine.batches.store.select("1")
-    assert len(w.events()) == batch.files == 1 + keep_events
+    assert batch.files == 1 + keep_events
+    assert [event.hold for event in w.machine.events.page(rule="r")] == ["", "" if keep_events else "held"]
     w.send("f/all.done")
     w.leave_alone()
     w.ok(c.BatchesStart((batch.event,)))

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from raftmft.core import commands as c
+from raftmft.core.audit.kinds import EventChange
 from raftmft.core.fs.blocks import MARGIN_MS, QUIET_MS
 from raftmft.core.levels import LEVELS
 from raftmft.core.machine.state_machine import CommittedEntry, Machine
@@ -199,8 +200,9 @@ class World:
         return [record["kind"] for record in self.machine.audit.query(**filters)]
 
     def last(self) -> dict[str, Any]:
-        """The last audit record."""
-        return self.machine.audit.query(limit=10_000)[-1]
+        """The last audit record, other than those of an event's state."""
+        records = self.machine.audit.query(limit=10_000)
+        return next(record for record in reversed(records) if not EventChange.parse(record["target"] or ""))
 
     @property
     def placement(self) -> int:
