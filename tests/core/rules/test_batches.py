@@ -372,11 +372,11 @@ def test_a_restored_batch_keeps_later_files_and_its_marker_needs_a_decision(r, d
     send(r, "x.done")
     assert look(r) == [
         "a b x.done: the batch is incomplete: it was restored, and may lack files that arrived after the backup",
-        *[f"old x.done: {RESTORED}"] * (not drops),
+        *[f"old x.done: {RESTORED.partition(';')[0]}"] * (not drops),
     ]
     assert "(20 B)" in str(event_drop(ConfigView(r.machine._db), 1, None, False).document())
     r.ok(c.BatchClose(1))
-    assert look(r)[0] == f"a b x.done: {RESTORED}"
+    assert look(r)[0] == f"a b x.done: {RESTORED.partition(';')[0]}"
     r.ok(c.EventRetry((1,)))
     assert look(r)[0] == "a b x.done"
 
