@@ -50,10 +50,21 @@ def _check_id(text: str | None) -> None:
     "--name",
     metavar="GLOB",
     help="Only files whose name matches, such as 'orders-*.csv'. A pattern with a slash matches the path. "
-    "Case is ignored. An upload is also found by later names, and by files that rules made from it.",
+    "Case is ignored. An upload is also found by later names, by files that rules made from it, and by "
+    "their remote names.",
 )
 @click.option("--kind", type=click.Choice(KINDS), help="Only uploads or only downloads.")
-@click.option("--failed", is_flag=True, help="Only transfers that have failed, or whose delivery by a rule has failed.")
+@click.option(
+    "--failed", is_flag=True, help="Only transfers that have failed, or whose delivery has failed or is unknown."
+)
+@click.option("--rule", metavar="NAME", help="Only transfers that this rule has handled or is going to handle.")
+@click.option("--connection", metavar="NAME", help="Only transfers that a rule has pushed or is going to push there.")
+@click.option(
+    "--undelivered",
+    is_flag=True,
+    help="Only transfers whose delivery is waiting, retrying, held, unknown or failed. With --rule or --connection, "
+    "only that delivery counts.",
+)
 @click.option("--result", type=click.Choice(RESULTS), help="Only transfers with this result.")
 @click.option("--folder", help="Only transfers in this shared folder.")
 @click.option(
@@ -74,15 +85,16 @@ def _check_id(text: str | None) -> None:
     type=click.IntRange(1, MAX_LIMIT),
     help=f"Maximum number of transfers to print.  [default: {DEFAULT_LIMIT}, or all with -o csv]",
 )
-def list_transfers(client: Client, output: str, failed: bool, **filters: Any) -> None:
+def list_transfers(client: Client, output: str, failed: bool, undelivered: bool, **filters: Any) -> None:
     """List uploads and downloads with their results, newest first.
 
-    A transfer is listed when it has ended. DELIVERY is the worst state of the rule actions that it has caused. That
-    includes those caused through other rules, and a dropped action counts as failed. Every node gives the same rows and
+    A transfer is listed when it has ended. DELIVERY is the worst state among its rules, or none if no rule matched.
+    That includes chained rules, and a dropped event counts as failed. Every node gives the same rows and
     IDs, and a pending upload keeps its ID. With -o csv, the output is UTF-8 that is safe to open in a spreadsheet.
     """
     _check_id(filters["before"])
     filters["failed"] = "true" if failed else None
+    filters["undelivered"] = "true" if undelivered else None
     if output == "csv":
         _print_csv(client, filters)
         return
@@ -103,8 +115,8 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
                 _path(one),
                 _size(one),
                 _result(one),
-                one["delivery"] or None,
-                clipped(_reason(one), MAX_REASON_CHARS) or None,
+                _delivery(one) or None,
+                clipped(_reason(one) or _cause(one), MAX_REASON_CHARS) or None,
             ]
             for one in page["transfers"]
         ],
@@ -157,7 +169,7 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
     facts = {
         "transfer": f"{one['id']} ({one['kind']})",
         "result": ": ".join(filter(None, (_result(one), _reason(one)))),
-        "delivery": one["delivery"],
+        "delivery": _delivery(one),
         "time": one["time"],
         "user": _user(one),
         "path": one["path"],
@@ -174,6 +186,8 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
     for label, value in facts.items():
         if value:
             click.echo(f"{label + ':':<10}{one_line(value)}")
+    for delivery in one["deliveries"]:
+        click.echo(f"{'rule:':<10}{one_line(_rule_text(delivery))}")
     click.echo()
     print_table(
         ("time", "step", "state", "what happened"),
@@ -288,6 +302,24 @@ def _result(one: dict[str, Any]) -> str:
 
 def _reason(one: dict[str, Any]) -> str:
     return ": ".join(filter(None, (one["reason"], one["detail"])))
+
+
+def _delivery(one: dict[str, Any]) -> str:
+    resends = sorted({delivery["resend"] for delivery in one["deliveries"]} - {"", "done"})
+    return str(one["delivery"]) + (f" (resend {', '.join(resends)})" if resends else "")
+
+
+def _cause(one: dict[str, Any]) -> str:
+    """Returns the cause of the worst delivery, if it has one."""
+    worst = (delivery for delivery in one["deliveries"] if delivery["state"] == one["delivery"])
+    return next((f"rule {delivery['rule']}: {delivery['cause']}" for delivery in worst if delivery["cause"]), "")
+
+
+def _rule_text(delivery: dict[str, Any]) -> str:
+    connections = f" to {', '.join(delivery['connections'])}" if delivery["connections"] else ""
+    resend = delivery["resend"] and f", resend {delivery['resend']}"
+    cause = delivery["cause"] and f": {delivery['cause']}"
+    return f"{delivery['rule']}{connections}: {delivery['state']}{resend} [event {delivery['event']}]{cause}"
 
 
 def _text(step: dict[str, Any], shown_id: str) -> str:

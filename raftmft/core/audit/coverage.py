@@ -48,6 +48,11 @@ class LogCoverage:
         """Whether a prompt rename or append by the sender belongs to an upload, whatever its name (fs/blocks.py)."""
         return self.level >= RELEASE_0_7
 
+    @property
+    def records_event_states(self) -> bool:
+        """Whether each event of a file has an `EventChange` record from its creation on."""
+        return self.level >= RELEASE_0_7
+
     def precedes_delivery_records(self, idx: int) -> bool:
         """Returns whether an entry before this position was applied before the state recorded deliveries."""
         return idx < self.level_14_idx

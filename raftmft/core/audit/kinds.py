@@ -223,8 +223,13 @@ class ActionStep(NamedTuple):
     @property
     def is_last(self) -> bool:
         """Whether neither another step nor another file of the same archive follows."""
+        return self.step >= self.steps and self.is_last_file
+
+    @property
+    def is_last_file(self) -> bool:
+        """Whether no other file of the same archive follows in this step."""
         entry = re.search(r" \(file (\d+) of (\d+)\)$", self.action)
-        return self.step >= self.steps and (entry is None or entry[1] == entry[2])
+        return entry is None or entry[1] == entry[2]
 
     @classmethod
     def parse(cls, target: str) -> ActionStep | None:
@@ -256,8 +261,8 @@ class BatchChange(NamedTuple):
 class EventChange(NamedTuple):
     """From feature level 16, the target of an `action` record that gives an event a state without an attempt.
 
-    `state` is waiting, held, unknown, failed, done or WITHDRAWN. `connections` are those to which the event has yet to
-    push. No name contains a colon. The record's outcome is an `ActionResult` whose answer is the reason, if any.
+    `state` is waiting, held, unknown, failed, done or WITHDRAWN. `connections` has one for each push that is still
+    due. No name contains a colon. The record's outcome is an `ActionResult` whose answer is the reason, if any.
     """
 
     event: int

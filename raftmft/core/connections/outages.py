@@ -25,7 +25,6 @@ from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
 MAX_EXPIRED = 100
-MAX_SHOWN = 50
 MAX_PAUSE_MS = 366 * 86_400_000
 SAME_RETRY_MS = 10_000
 """Full pages of EventRetry that follow each other within this time cause only one probe."""
@@ -111,17 +110,6 @@ class DestinationHandlers:
         """Says why an unfinished event is not done, or returns "" if it only awaits its turn."""
         blocker = self.blocker(event, now_ms) or self._events.blocker(event)
         return f"waits for {blocker}" if blocker else event.error
-
-    def waits(self, version: int, now_ms: int) -> list[tuple[Event, str]]:
-        """Returns the events of a non-empty version of a file that have a `blocker`, with that text."""
-        rows = self._store.rows(
-            "SELECT id FROM events WHERE file_version = ? AND size > 0 ORDER BY id LIMIT ?", version, MAX_SHOWN
-        )
-        return [
-            (event, text)
-            for (number,) in rows
-            if (event := self._events.get(number)) and (text := self.blocker(event, now_ms))
-        ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _report(self, command: DestinationReport) -> Value:

@@ -53,5 +53,5 @@ class StateRecords:
 
 
 def _connections(actions: Iterable[Any]) -> tuple[str, ...]:
-    names = dict.fromkeys(target_of_action(action).name for action in actions)
+    names = (target_of_action(action).name for action in actions)
     return tuple(name.removeprefix(CONNECTION) for name in names if name.startswith(CONNECTION))

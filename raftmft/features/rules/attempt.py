@@ -43,7 +43,7 @@ from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules import corrections, results, specs
 from raftmft.features.rules.actions.base import ActionJob, Facts, File
 from raftmft.features.rules.actions.files import exists_of, target_of
-from raftmft.features.rules.actions.push_as2 import As2Push, terms_of
+from raftmft.features.rules.actions.push_as2 import MAX_LABELED_NAME_CHARS, As2Push, message_name, terms_of
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import has_result
 from raftmft.features.rules.inspection import InspectionRunner, NotInspected, Read
@@ -59,6 +59,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.amounts import duration_of
+from raftmft.text.display import clipped
 
 
 @immutable
@@ -185,6 +186,9 @@ class Attempt:
             self.label = sanitized(f"{self._name} {self._kind.destination(self._options, facts)}".strip())
         if self._is_private:
             self.label = f"{self._name} to a private result"
+        terms = terms_of(self._options, self._machine) if self._name == "push" else None
+        if terms and (name := message_name(self._options, facts)) != facts["name"]:
+            self.label += f" as {clipped(sanitized(name), MAX_LABELED_NAME_CHARS)}"  # for the transfer index
         if ENTRY in file.facts and self._name in FOR_EACH_FILE:
             self.label += ActionStep.entry_text(*file.facts[ENTRY])
             await self._check_rights(file, facts)
@@ -196,7 +200,7 @@ class Attempt:
         self._limit.deadline = trio.current_time() + duration_of(self._options["timeout"])
         with self._limit:
             if (perform := self._kind.perform) is not None:
-                if self._name == "push" and (terms := terms_of(self._options, self._machine)):
+                if terms:
                     perform = As2Push(
                         self._services.epoch, self._services.vault, terms, self._event, self.input_step, self.label
                     ).perform

@@ -16,6 +16,7 @@ rebuilds.
     sums.py        counts transfers, for the charts of reports/activity.py
     accounts.py    follows renamed users, and limits managers to their own
     timeline.py    follows one file
+    current.py     adds why its deliveries are unfinished
     as2_steps.py   adds its AS2 messages
     lineage.py     finds what each rule got of a file, for a resend
     terms.py       tells searches of the audit log which packs they can skip

@@ -9,6 +9,7 @@ from raftmft.core.audit.removed import Removed
 from raftmft.core.outcome import Code
 from raftmft.features.audit.api import ANY_HOLDER, REMOVED, removal
 from raftmft.features.transfers.as2_steps import with_messages
+from raftmft.features.transfers.current import delivery_steps
 from raftmft.features.transfers.model import (
     DEFAULT_LIMIT,
     KINDS,
@@ -97,10 +98,10 @@ _FILTERS = (
     ),
     Field("kind", "text", "only uploads or only downloads", choices=KINDS),
     Field("result", "text", "only transfers with this result", choices=RESULTS),
-    Field("failed", "flag", "only transfers that have failed, or whose delivery by a rule has failed"),
+    Field("failed", "flag", "only transfers that have failed, or whose delivery has failed or is unknown"),
     Field("rule", "text", "only transfers that this rule has handled or is going to handle"),
     Field("connection", "text", "only transfers that a rule has pushed or is going to push to this connection"),
-    Field("undelivered", "flag", "only transfers that a rule has not delivered, or not `rule` or to `connection`"),
+    Field("undelivered", "flag", "only transfers with a delivery that is not done, by `rule` or to `connection`"),
     Field("folder", "text", "only transfers in this shared folder"),
     Field("since", "time", "only transfers at or after this time"),
     Field("until", "time", "only transfers before this time"),
@@ -160,6 +161,7 @@ class TransfersApi:
             raise BadRequest(f"before must be the id of a transfer, such as 1234, not '{clipped(query['before'])}'")
         if "folder" in query:
             query["folder"] = query["folder"].strip("/:")
+        await self._transfers.check_names(TransferQuery(**query), call.actor)
         page = await self._transfers.page(TransferQuery(**query), call.actor)
         members = self._machine.members.names()
         rows = [{**_row(transfer, members), "matched": list(transfer.matched)} for transfer in page.transfers]
@@ -180,24 +182,7 @@ class TransfersApi:
         members = self._machine.members.names()
         steps = with_messages(self._machine.as2.messages, timeline)
         now = now_ms()
-        waits = [
-            TimelineStep(
-                now,
-                self._machine.applied,
-                "action",
-                f"Rule {event.rule} waits for {text}",
-                "retrying",
-                "",
-                event.facts["file"],
-                "",
-                "",
-                event.rule,
-                event.id,
-                None,
-            )
-            for event, text in self._machine.outages.waits(timeline.steps[0].raft_index, now)
-            if not timeline.is_limited
-        ]
+        waits = delivery_steps(timeline, self._machine.applied, now)
         return {
             **_row(timeline.transfer, members),
             "locations": timeline.locations,

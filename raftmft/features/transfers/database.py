@@ -23,7 +23,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.transfers.indexing.indexer import NONSENSE
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 15
+FORMAT = 16
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
@@ -44,11 +44,13 @@ _TABLES = (
     # download has read, or 0. A row with `merged` has turned out to be part of that other transfer, and is not listed.
     # The record with the result has the Raft index `last_idx`, or else `idx`, and its hash begins with `hash`.
     # A download's record is that of its end. Its open was `took_records` records and `took_ms` milliseconds earlier.
+    # The events of an upload that `is_tracked` are recorded from their creation. `remote` has its first remote paths.
     """CREATE TABLE transfers (
         no INTEGER PRIMARY KEY, idx INTEGER, ordinal INTEGER, time INTEGER, kind TEXT, user TEXT, path TEXT,
         label TEXT, session INTEGER, size INTEGER, digest BLOB, result TEXT, hash BLOB, upload INTEGER, alias TEXT,
         reason TEXT, detail TEXT, times INTEGER, delivery TEXT DEFAULT '', origin TEXT, last_idx INTEGER,
-        merged INTEGER, took_records INTEGER, took_ms INTEGER, is_visit INTEGER)""",
+        merged INTEGER, took_records INTEGER, took_ms INTEGER, is_visit INTEGER, is_tracked INTEGER, deliveries TEXT,
+        remote TEXT)""",
     "CREATE INDEX visits ON transfers (no, session) WHERE is_visit",
     "CREATE INDEX downloads ON transfers (upload, idx) WHERE upload IS NOT NULL",
     # `protocol` is NULL for SFTP. `link` is the share link whose visitor had the session. `used_idx` is the Raft index
@@ -90,8 +92,13 @@ _TABLES = (
     "CREATE TABLE partials (user TEXT, path TEXT, no INTEGER, PRIMARY KEY (user, path)) WITHOUT ROWID",
     # features/transfers/indexing/actions.py. `reports` has the transfer that each record of a failure is about.
     "CREATE TABLE reports (idx INTEGER, location TEXT, no INTEGER, PRIMARY KEY (idx, location)) WITHOUT ROWID",
-    "CREATE TABLE events (id INTEGER PRIMARY KEY, owner INTEGER, transfer INTEGER, state TEXT)",
-    "CREATE INDEX events_by_transfer ON events (transfer, state)",
+    # `remaining` has the connection of each push that is still due, and `reached` those of the finished ones. A row
+    # without a `rule` is that of a failure action or of a whole batch, and is no delivery.
+    """CREATE TABLE events (
+        id INTEGER PRIMARY KEY, owner INTEGER, transfer INTEGER, rule TEXT DEFAULT '', location TEXT,
+        state TEXT DEFAULT 'waiting', reason TEXT DEFAULT '', remaining TEXT DEFAULT '', reached TEXT DEFAULT '',
+        closed_idx INTEGER)""",
+    "CREATE INDEX events_by_transfer ON events (transfer)",
     # The successful pushes. `no` is the number of the `action` record, `location` that of the file that was sent, and
     # `path` its remote path. An archive of a batch has a row for each transfer. `connection` is "" if the action names
     # its own server, and `transfer` is 0 if the file was not uploaded.
@@ -109,7 +116,8 @@ _TABLES = (
     "CREATE INDEX misses_by_deadline ON misses (deadline_ms)",
     # blocks.py, derived.py and terms.py
     """CREATE TABLE blocks (
-        field INTEGER, block INTEGER, keys BLOB, starts BLOB, rows BLOB, text TEXT, UNIQUE (field, block))""",
+        field INTEGER, block INTEGER, keys BLOB, tags TEXT, starts BLOB, rows BLOB, text TEXT,
+        UNIQUE (field, block))""",
     "CREATE TABLE derived (id INTEGER PRIMARY KEY, steps BLOB, text TEXT)",
     "CREATE TABLE terms (segment INTEGER PRIMARY KEY, crc INTEGER, text BLOB)",
     # sums.py

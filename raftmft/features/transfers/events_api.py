@@ -12,7 +12,7 @@ from raftmft.node.api.operations import V1, ApiOperation, Call
 
 
 class EventTransfersApi:
-    """Looks events up in the transfer index, which knows an event from its first attempt on."""
+    """Looks events up in the transfer index, which knows an event from its first record on."""
 
     def __init__(self, transfers: Transfers) -> None:
         self._transfers = transfers
@@ -23,8 +23,7 @@ class EventTransfersApi:
             ApiOperation(
                 "GET",
                 f"{V1}/events/{{id}}/transfer",
-                "Show the id of the transfer that caused an event; null if there is none, or before the "
-                "event's first attempt",
+                "Show the id of the transfer that caused an event; null if there is none",
                 self._show,
                 {"transfer": (str, None)},
                 where=(Field("id", "whole", "the event's id", low=1, high=1 << 53),),

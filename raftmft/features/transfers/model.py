@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from raftmft.core.audit.query import END
+from raftmft.features.transfers.indexing.deliveries import Delivery as Delivery
 from raftmft.features.transfers.indexing.values import DOWNLOAD as DOWNLOAD
 from raftmft.features.transfers.indexing.values import FAILED as FAILED
 from raftmft.features.transfers.indexing.values import KINDS as KINDS
@@ -42,7 +43,7 @@ class TransferQuery:
     """Selects the transfers that match all given filters, with since <= time < until, in milliseconds.
 
     `name` is a glob on the file name, or on the path if it has a slash. `failed` selects failed transfers and those
-    whose delivery has failed. `before` is an id. `visitor` is a part of the address or name of a link's visitor.
+    whose delivery is FAILING. `before` is an id. `visitor` is a part of the address or name of a link's visitor.
     `user` follows renames (AccountNames.selected). With `any_holder`, it means the recorded name.
     `rule`, `connection` and `undelivered` must all apply to the same Delivery.
     """
@@ -64,22 +65,6 @@ class TransferQuery:
     undelivered: bool = False
 
 
-class Delivery(NamedTuple):
-    """What one rule has done with a transfer. `state` is one of WORST_FIRST.
-
-    If a delivered file was sent again, `resend` is the state of the latest resend, and `event` and `cause` describe
-    that. `pending` has those of the `connections` that have not received the file.
-    """
-
-    rule: str
-    event: int
-    state: str
-    cause: str = ""
-    connections: tuple[str, ...] = ()
-    resend: str = ""
-    pending: tuple[str, ...] = ()
-
-
 @immutable
 class Transfer:
     """An upload or download. `member` is a member id, and `times` counts the failures that share the row.
@@ -87,7 +72,7 @@ class Transfer:
     `record_index` and `record_hash` name the audit record with the result. Only `Transfers.get` provides the hash.
     `protocol` is empty for a row that sums up the failures of several sessions, and if the index does not cover the
     login. `link` is the ID of the share link whose visitor made the transfer; `user` is then the link's owner.
-    If a search has found it only by later names or derived files, `matched` has the first of their locations.
+    If a search has found it only by later names, derived files or remote names, `matched` has their first paths.
     `user` is the name at that time, and `account` is today's, or None if the user was removed (accounts.py).
     `delivery` is the worst state of the `deliveries`. Without any, it is NO_RULE if that is known, and otherwise "".
     """
@@ -119,6 +104,7 @@ class Transfer:
     visitor_name: str | None = None
     account: str | None = None
     deliveries: tuple[Delivery, ...] = ()
+    key: int = 0
 
     @property
     def raft_index(self) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 from dataclasses import replace
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from typing import Any
 
 from raftmft.core.audit.query import END
@@ -14,12 +14,15 @@ from raftmft.features.transfers import derived
 from raftmft.features.transfers.accounts import UserScope
 from raftmft.features.transfers.blocks import BLOCK_RECORDS, BlockSearch, Candidate
 from raftmft.features.transfers.database import first_at, first_key, position_of
+from raftmft.features.transfers.globs import NamePattern
+from raftmft.features.transfers.indexing.deliveries import decode
+from raftmft.features.transfers.indexing.values import NO_RULE
 from raftmft.features.transfers.model import FAILED, Transfer, TransferPage, TransferQuery, folder_of, id_text, parse_id
 
 MAX_MERGES = 8
 MAX_MATCHED = 10
 _SELECT = """SELECT idx, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery,
-    address, client, member, session, last_idx, protocol, link, email, name,
+    address, client, member, session, last_idx, protocol, link, email, name, is_tracked, deliveries,
     session > (SELECT s.idx FROM start s)
     FROM transfers LEFT JOIN sessions ON id = session WHERE no = ?"""
 
@@ -30,6 +33,7 @@ def matching(db: sqlite3.Connection, query: TransferQuery, scope: UserScope | No
     high = first_at(db, "time", query.until) if query.until < END else position_of(db).records + 1
     if query.before is not None:
         high = min(high, first_at(db, "idx, ordinal", *(parse_id(query.before) or (0, 0))))
+    pattern = NamePattern(query.name or "*")
     for no, is_direct, steps in _candidates(db, query, scope, low, high):
         transfer = transfer_at(db, no)
         index = transfer.raft_index
@@ -40,8 +44,16 @@ def matching(db: sqlite3.Connection, query: TransferQuery, scope: UserScope | No
             yield transfer
             continue
         locations = (one for one in derived.locations(db, no, steps) if is_in_folder or folder_of(one) == query.folder)
-        if matched := tuple(islice(locations, MAX_MATCHED)):
+        remote = (path for path, _ in pushed_as(db, no, pattern)) if is_in_folder else ()
+        if matched := tuple(dict.fromkeys(islice(chain(locations, remote), MAX_MATCHED))):
             yield replace(transfer, matched=matched)
+
+
+def pushed_as(db: sqlite3.Connection, no: int, pattern: NamePattern) -> Iterator[tuple[str, str]]:
+    """Yields the remote path and the location of each file of a transfer that was pushed under a matching name."""
+    for path, location in db.execute("SELECT path, location FROM pushes WHERE transfer = ?", (no,)):
+        if pattern.matches("/" + path.lstrip("/")):
+            yield path, location
 
 
 def _candidates(
@@ -114,10 +126,15 @@ def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
         link,
         email,
         name,
+        is_tracked,
+        deliveries,
         has_login,
     ) = db.execute(_SELECT, (no,)).fetchone()
     if result == FAILED:
         delivery = ""  # a rule may have reported the failure, but "done" would suggest that the file was delivered
+        deliveries = None
+    elif is_tracked and not delivery:
+        delivery = NO_RULE
     session = session if session and session > 0 else None
     if session and not has_login:
         client = link = email = name = None
@@ -145,6 +162,8 @@ def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
         link=link,
         visitor_email=email,
         visitor_name=name,
+        deliveries=decode(deliveries),
+        key=no,
     )
 
 

@@ -18,6 +18,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
+from itertools import batched
 from pathlib import Path
 
 import trio
@@ -28,10 +29,11 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.identity.commands import Logout
+from raftmft.core.outcome import Code
 from raftmft.core.sqlite_errors import log_sql_error
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.reading import AuditReader
-from raftmft.features.transfers import database, process, pruning, search
+from raftmft.features.transfers import current, database, process, pruning, search
 from raftmft.features.transfers.accounts import Accounts, open_accounts
 from raftmft.features.transfers.builder import NO_SPACE, Builder, warnings_of
 from raftmft.features.transfers.database import FAILURES, IndexPosition, Start, Unusable, is_damage
@@ -47,8 +49,11 @@ from raftmft.features.transfers.terms import PackFilter
 from raftmft.features.transfers.timeline import limited_timeline_of, timeline_of
 from raftmft.logs.lines import fields
 from raftmft.node.config.view import interrupt_on_cancel
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_run
+from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
 
@@ -74,6 +79,8 @@ GAPS_AGAIN_S = 60.0
 MAX_SYNC_S = 5.0
 MAX_THREADS = 2
 MAX_GAPS_TRIED = 8
+CAUSES_AT_ONCE = 100
+"""The number of transfers whose causes are looked up before other tasks can run."""
 _REBUILT = "the transfer index will be rebuilt from the audit log: %s"
 
 
@@ -155,13 +162,43 @@ class Transfers:
             scope = accounts.scope(query.user, any_holder=query.any_holder)
             found = search.page(db, query, scope)
             return TransferPage(
-                list(map(accounts.shown, found.transfers)),
+                list(map(accounts.shown, current.with_unrecorded(db, accounts.view, found.transfers))),
                 found.next,
                 hides_holders=bool(scope and query.user and accounts.hides_holders(query.user)),
             )
 
         page, completeness = await self.read_as(actor, find)
-        return replace(page or TransferPage([], None), completeness=completeness)
+        page = page or TransferPage([], None)
+        transfers: list[Transfer] = []
+        for some in batched(page.transfers, CAUSES_AT_ONCE, strict=False):
+            transfers += [self._with_causes(one, actor) for one in some]
+            await trio.lowlevel.checkpoint()
+        return replace(page, transfers=transfers, completeness=completeness)
+
+    async def check_names(self, query: TransferQuery, actor: str = "") -> None:
+        """Raises Rejected if a query's rule or connection is unknown, because no result would seem like good news."""
+        for kind, name, find, alone in (
+            ("rule", query.rule, self._machine.rules.all.get, TransferQuery(rule=query.rule, limit=1)),
+            (
+                "connection",
+                query.connection,
+                self._machine.connections.get,
+                TransferQuery(connection=query.connection, limit=1),
+            ),
+        ):
+            if name is not None and self._machine.managers.part_of(actor) is not None:
+                raise Rejected(Code.PERMISSION, f"a manager cannot search by {kind}; omit that filter")
+            if name is not None and find(name) is None:
+                history = await self.page(alone)
+                if not history.transfers and not history.completeness.indexing:
+                    raise Rejected(
+                        Code.NOT_FOUND,
+                        f"there is no {kind} {clipped(name)}, and no transfer has had one; see raftmft {kind} list",
+                    )
+
+    def _with_causes(self, transfer: Transfer, actor: str) -> Transfer:
+        is_limited = bool(transfer.deliveries) and self._machine.managers.part_of(actor) is not None
+        return current.with_causes(self._machine, transfer, now_ms(), is_limited=is_limited)
 
     async def read_as[T](
         self, actor: str, work: Callable[[sqlite3.Connection, Accounts], T]
@@ -211,12 +248,17 @@ class Transfers:
                 return None
             with open_accounts(db, self._machine.path, actor) as accounts:
                 found = limited_timeline_of(db, no, accounts) if accounts.is_limited else timeline_of(db, no, name)
-                return found and replace(found, transfer=accounts.shown(found.transfer))
+                if found is None:
+                    return None
+                (transfer,) = current.with_unrecorded(db, accounts.view, [found.transfer])
+                return replace(found, transfer=accounts.shown(transfer))
 
         timeline, completeness = await self._query(find, self.wait_s)
         if (timeline is None and completeness.indexing) or self._must_wait(actor, completeness):
             raise Indexing(completeness)
-        return timeline and replace(timeline, completeness=completeness)
+        return timeline and replace(
+            timeline, transfer=self._with_causes(timeline.transfer, actor), completeness=completeness
+        )
 
     async def read[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
         """Calls `work` in a thread with a read-only connection to the up-to-date index. Raises Indexing.

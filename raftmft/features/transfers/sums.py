@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from raftmft.core.names import TEMPORARY_NAMES_SQL
 from raftmft.features.transfers.database import start_of
+from raftmft.features.transfers.indexing.values import FAILING
 
 SPAN_BITS = (14, 17, 20, 23)
 """The shortest span bounds the transfers that are read at each end of a range. Each further length costs space."""
@@ -26,7 +27,7 @@ ALL = ":all"
 
 
 class Counts(NamedTuple):
-    """Uploads and downloads are those that have succeeded. `undelivered` are those whose delivery by a rule failed."""
+    """Uploads and downloads are those that have succeeded. `undelivered` are those whose delivery is FAILING."""
 
     uploads: int = 0
     upload_bytes: int = 0
@@ -48,7 +49,7 @@ _TRANSFERS = f"""(SELECT no, user,
     kind = 'download' AND result = 'ok' AS downloads,
     CASE WHEN kind = 'download' AND result = 'ok' THEN size END AS download_bytes,
     CASE WHEN result = 'failed' THEN coalesce(times, 1) END AS failed,
-    delivery = 'failed' AND result != 'failed' AS undelivered
+    delivery IN {FAILING} AND result != 'failed' AS undelivered
     FROM transfers WHERE merged IS NULL AND user NOT {TEMPORARY_NAMES_SQL})"""
 _IN_LIST = "IN (SELECT value FROM json_each(?))"
 

@@ -15,7 +15,7 @@ from raftmft.features.transfers.indexing.links import MAX_LINKS, links_at
 from raftmft.features.transfers.indexing.places import Move, next_move
 from raftmft.features.transfers.indexing.steps import ARRIVES, LEAVES, STEP_KINDS
 from raftmft.features.transfers.model import DOWNLOAD, FAILED, OK, Timeline, TimelineStep, Transfer, id_text
-from raftmft.features.transfers.search import transfer_at
+from raftmft.features.transfers.search import pushed_as, transfer_at
 from raftmft.text.amounts import size_text
 from raftmft.text.display import actor_text
 
@@ -170,7 +170,7 @@ def limited_timeline_of(db: sqlite3.Connection, no: int, accounts: Accounts) -> 
 
 def _selection(db: sqlite3.Connection, owner: int, pattern: NamePattern) -> Callable[[str], bool]:
     """Returns a test for the locations that match, and for those to which files went from there."""
-    reached: set[str] = set()
+    reached = {location for _, location in pushed_as(db, owner, pattern)}
 
     def is_shown(location: str) -> bool:
         return location in reached or pattern.matches(location)

@@ -32,7 +32,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.connections import as2, specs
 from raftmft.features.connections.probe import safe_text
 from raftmft.features.rules.actions import push_pool
-from raftmft.features.rules.actions.base import ActionJob, Options
+from raftmft.features.rules.actions.base import ActionJob, Facts, Options
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.node.egress.answers import without_secrets
 from raftmft.node.egress.errors import Failed
@@ -42,6 +42,7 @@ from raftmft.outbound.push_link import Fault
 from raftmft.outbound.remote.endpoint import Endpoint
 
 COMMIT_AGAIN_S = 1.0
+MAX_LABELED_NAME_CHARS = 160
 _SENDER = "raftmft.outbound.as2.sender"
 
 
@@ -49,6 +50,11 @@ def terms_of(options: Options, machine: Machine) -> Terms | None:
     """Returns the terms of a push's connection if that is an AS2 connection."""
     connection = machine.connections.get(options["connection"]) if options["connection"] else None
     return Terms.of(connection.spec) if connection and connection.spec.get("as2_partner") else None
+
+
+def message_name(options: Options, facts: Facts) -> str:
+    """Returns the file name that the partner sees. Raises Failed."""
+    return text_of(posixpath.basename(remote_path(options["to"], facts))).replace("\\", "_")
 
 
 class As2Push:
@@ -67,7 +73,7 @@ class As2Push:
         """Implements `ActionKind.perform`. If an asynchronous MDN is to follow, this ends the event's turn."""
         subject = f"connection {options['connection']}"
         messages = job.machine.as2.messages
-        name = text_of(posixpath.basename(remote_path(options["to"], job.facts))).replace("\\", "_")
+        name = message_name(options, job.facts)
         event = self._event
         file = job.machine.events.with_result(event, self._result) or event
         origin = json.dumps([event.facts["key"], event.facts["index"], options["connection"], file.item, name])

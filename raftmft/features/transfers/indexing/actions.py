@@ -1,6 +1,8 @@
-"""Interprets `action` records: adds each attempt to its file's timeline, and derives the transfer's `delivery`."""
+"""Interprets `action` records: adds each attempt to its file's timeline, and follows the state of each event."""
 
 from __future__ import annotations
+
+import re
 
 from raftmft.core.audit.kinds import (
     BATCH_CLOSED,
@@ -14,27 +16,36 @@ from raftmft.core.audit.kinds import (
     SENT_BY,
     SKIPPED,
     SUCCEEDED,
+    WITHDRAWN,
     ActionResult,
     ActionStep,
     BatchChange,
+    EventChange,
     Resent,
 )
-from raftmft.features.transfers.indexing.batches import BatchMembers
+from raftmft.features.transfers.indexing.batches import OF_EVENT, BatchMembers
 from raftmft.features.transfers.indexing.places import mark_of, next_move
-from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, SUPERSEDED
+from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, SUPERSEDED, WAITING
 from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter
 
 MAX_MOVES_FOLLOWED = 16
+MAX_REMOTE_PATHS = 4
+"""The number of a transfer's remote paths in its search block. Further ones are found like derived files."""
 ADDED_TEXT = "added to batch "
 REMOVED_TEXT = "removed from batch "
 """These two are stored in the index, where ../lineage.py finds them. They cannot be reworded."""
-_RUNNING = ""
 _OUTCOMES = {SUCCEEDED: "ok", GAVE_UP: FAILED, SKIPPED: SKIPPED, SENT: SENT}
-_WORST_FIRST = (FAILED, RETRYING, _RUNNING, SUPERSEDED, DONE)
+_PUSH = re.compile(
+    rf"(?:{ON_FAILURE})?push to (?:(?:.*? \()?connection (?P<connection>[^\s)]+)\)?|.*?)"
+    r"(?: as (?P<name>.*?))?(?: \(file \d+ of \d+\))?",
+    re.DOTALL,
+)
+_STORED_AS = "stored as "
+_NOTHING_LEFT = "skipped, because the rule no longer has this action"
 
 
 class Actions:
-    """The handler. The first attempt of an event decides which file it is about, and `events` remembers that."""
+    """The handler. The first record of an event decides which file it is about, and `events` remembers that."""
 
     def __init__(self, writer: TransferWriter) -> None:
         self._writer = writer
@@ -43,39 +54,16 @@ class Actions:
 
     def attempted(self, record: NumberedRecord) -> None:
         """Handles `action`."""
-        if (step := ActionStep.parse(record.target or "")) is None or not record.path:
-            if record.path and (change := BatchChange.parse(record.target or "")):
-                self._batch_changed(record, record.path, change)
-            return
-        if self._batches.of(step.event, 1):
-            self._batch_attempted(record, record.path, step)
-            return
-        owner, transfer = self.transfers_of(step.event, record.path, step.cause)
-        if step.action.startswith(ON_FAILURE) and self._batches.caused_by(step.cause) is not None:
-            owner = transfer = self._file_of_batch(record.path, step.cause) or owner
-        if not owner:
-            return
-        result = ActionResult.parse(record.outcome)
-        rule = record.user.removeprefix("rule:")
-        self._claim_copy(record, owner)
-        self._writer.attach_scan(owner, record, record.path)
-        outcome = _OUTCOMES.get(result.state, RETRYING)
-        self._writer.step(
-            owner, record, f"action {outcome}", record.path, detail=_sentence(rule, step, result), event=step.event
-        )
-        state = outcome if outcome in (FAILED, RETRYING) else DONE if step.is_last and outcome != SENT else _RUNNING
-        if (
-            state == DONE
-            and self._db.execute(
-                "SELECT 1 FROM steps WHERE owner = ? AND no >= ? AND event = ? AND what = 'action skipped'",
-                (owner, transfer, step.event),
-            ).fetchone()
-        ):
-            state = SUPERSEDED
-        if step.action.startswith(ON_FAILURE):  # only the failed event says whether the file was delivered
-            state = DONE
-        self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
-        self._update_delivery(transfer)
+        target = record.target or ""
+        if change := EventChange.parse(target):
+            self._changed(record, change)
+        elif record.path and (batch := BatchChange.parse(target)):
+            self._batch_changed(record, record.path, batch)
+        elif record.path and (step := ActionStep.parse(target)):
+            if self._batches.of(step.event, 1):
+                self._batch_attempted(record, record.path, step)
+            else:
+                self._file_attempted(record, step)
 
     def requested(self, record: NumberedRecord) -> None:
         """Handles the `admin` record of one file of `rule run` or `transfer resend`."""
@@ -92,14 +80,119 @@ class Actions:
             return
         writer.step(resent.key, record, "forced" if resent.is_forced else "resent", location, detail=resent.rule)
         self._db.execute("INSERT OR REPLACE INTO reports VALUES (?,?,?)", (record.idx, location, resent.key))
-        # From now on, the resend says whether this rule has delivered the file.
-        for (event,) in self._db.execute(
-            "SELECT DISTINCT event FROM steps WHERE owner = ? AND user = ? AND what IN ('action failed', "
-            "'action skipped')",
-            (resent.key, f"rule:{resent.rule}"),
-        ).fetchall():
-            self._batches.set_state(event, DONE)
-            self._db.execute("UPDATE events SET state = ? WHERE id = ?", (DONE, event))
+
+    def _changed(self, record: NumberedRecord, change: EventChange) -> None:
+        event = change.event
+        if record.path.endswith("/"):  # an open batch, which has no file of its own
+            self._db.execute("INSERT OR IGNORE INTO events (id, owner, transfer) VALUES (?,0,0)", (event,))
+        elif change.state != WITHDRAWN:
+            self._add(record, event, change.cause, *self.transfers_of(event, record.path, change.cause))
+        self._update(
+            event,
+            state=change.state,
+            reason=ActionResult.parse(record.outcome).answer,
+            remaining=" ".join(change.connections),
+        )
+        if change.state == WITHDRAWN:
+            self._db.execute(f"DELETE FROM events WHERE {OF_EVENT}", (event,))
+
+    def _file_attempted(self, record: NumberedRecord, step: ActionStep) -> None:
+        owner, transfer = self.transfers_of(step.event, record.path, step.cause)
+        is_failure_action = step.action.startswith(ON_FAILURE)
+        if is_failure_action and self._batches.caused_by(step.cause) is not None:
+            owner = transfer = self._file_of_batch(record.path, step.cause) or owner
+        result = ActionResult.parse(record.outcome)
+        # Only the failed event says whether the file was delivered, so its failure actions get no rule.
+        self._add(record._replace(user="") if is_failure_action else record, step.event, step.cause, owner, transfer)
+        self._note_push(record, step, transfer, step.event)
+        if not owner:
+            return
+        self._claim_copy(record, owner)
+        self._writer.attach_scan(owner, record, record.path)
+        outcome = _OUTCOMES.get(result.state, RETRYING)
+        text = _sentence(record.user.removeprefix("rule:"), step, result)
+        self._writer.step(owner, record, f"action {outcome}", record.path, detail=text, event=step.event)
+        is_last = (step.is_last and outcome != SENT) or result.answer == _NOTHING_LEFT
+        self._set_outcome(step.event, result, DONE if is_last else WAITING)
+
+    def _add(self, record: NumberedRecord, event: int, cause: int, owner: int, transfer: int) -> None:
+        """Adds the row of an event, unless it has one."""
+        rule = record.user.removeprefix("rule:")
+        if owner and not self._db.execute("SELECT 1 FROM events WHERE id = ?", (event,)).fetchone():
+            self._db.execute(
+                "INSERT INTO events (id, owner, transfer, rule, location) VALUES (?,?,?,?,?)",
+                (event, owner, transfer, rule, self._first_location(record, cause, transfer)),
+            )
+            self._writer.stale.add(transfer)
+
+    def _first_location(self, record: NumberedRecord, cause: int, transfer: int) -> str:
+        """Returns the location under which the rule knows a file. That of a resent file may have changed since."""
+        if self._db.execute("SELECT 1 FROM reports WHERE idx = ? AND location = ?", (cause, record.path)).fetchone():
+            known = self._db.execute(
+                "SELECT DISTINCT location FROM events WHERE transfer = ? AND rule = ? LIMIT 2",
+                (transfer, record.user.removeprefix("rule:")),
+            ).fetchall()
+            if len(known) == 1:
+                return str(known[0][0])
+        return record.path
+
+    def _set_outcome(self, event: int, result: ActionResult, state: str) -> None:
+        """Gives an event the state that follows an attempt, which is `state` unless the attempt has failed."""
+        outcome = _OUTCOMES.get(result.state, RETRYING)
+        values = (outcome if outcome in (FAILED, RETRYING) else state, result.answer if outcome == FAILED else "")
+        if self._db.execute("SELECT state, reason FROM events WHERE id = ?", (event,)).fetchone() != values:
+            self._update(event, state=values[0], reason=values[1])
+
+    def _update(self, event: int, **columns: str) -> None:
+        """Changes an event, with all its files if it is a batch."""
+        assignments = ", ".join(f"{name} = ?{number}" for number, name in enumerate(columns, 2))
+        self._db.execute(f"UPDATE events SET {assignments} WHERE {OF_EVENT}", (event, *columns.values()))
+        if columns["state"] == DONE:
+            self._db.execute(
+                f"UPDATE events SET state = ?2 WHERE {OF_EVENT} AND EXISTS (SELECT 1 FROM steps WHERE "
+                "owner = events.owner AND event = ?1 AND what = 'action skipped')",
+                (event, SUPERSEDED),
+            )
+        self._writer.stale.update(
+            no for (no,) in self._db.execute(f"SELECT transfer FROM events WHERE {OF_EVENT}", (event,))
+        )
+
+    def _note_push(self, record: NumberedRecord, step: ActionStep, transfer: int, row: int | None) -> None:
+        """If an attempt is a push, follows its connection in a row of `events`, and adds it to `pushes`."""
+        if (push := _PUSH.fullmatch(step.action)) is None:
+            return
+        connection = push["connection"] or ""
+        result = ActionResult.parse(record.outcome)
+        known = self._db.execute("SELECT remaining, reached FROM events WHERE id = ?", (row,)).fetchone()
+        if connection and known:
+            remaining, reached = map(str.split, known)
+            if connection not in remaining:  # an old log has not announced it
+                remaining.append(connection)
+            if result.state in (SUCCEEDED, SKIPPED):
+                reached = sorted({*reached, connection})
+                if step.is_last_file:
+                    remaining.remove(connection)
+            self._db.execute(
+                "UPDATE events SET remaining = ?, reached = ? WHERE id = ?",
+                (" ".join(remaining), " ".join(reached), row),
+            )
+            self._writer.stale.add(transfer)
+        if result.state != SUCCEEDED:
+            return
+        path = push["name"] or record.path.rpartition("/")[2]  # an AS2 message has only a name
+        if result.answer.startswith(_STORED_AS):
+            path = result.answer.removeprefix(_STORED_AS)
+        rule = record.user.removeprefix("rule:")
+        self._db.execute(
+            "INSERT INTO pushes VALUES (?,?,?,?,?,?,?,?,?)",
+            (transfer, record.no, record.idx, record.time, rule, step.event, connection, record.path, path),
+        )
+        line = "/" + path.lstrip("/")
+        paths = (self._writer.columns(transfer, "remote")[0] or "").splitlines()
+        if len(paths) >= MAX_REMOTE_PATHS:
+            self._writer.arrivals.append((transfer, record.no, line))
+        elif transfer and line not in paths:
+            self._writer.change(transfer, remote="\n".join([*paths, line]))
 
     def _batch_changed(self, record: NumberedRecord, path: str, batch: BatchChange) -> None:
         event = batch.event
@@ -113,17 +206,16 @@ class Actions:
             for owner in self._batches.of(event) if senders else ():
                 self._writer.step(owner, record, "action ok", path, detail=text, event=event)
         elif batch.change == BATCH_DONE:
-            for transfer in self._batches.set_state(event, DONE):
-                self._update_delivery(transfer)
+            self._update(event, state=DONE, reason="")
         elif batch.change in (FILE_ADDED, FILE_REMOVED) and (owner := self.transfers_of(0, path, batch.cause)[0]):
             is_added = batch.change == FILE_ADDED
             if is_added:
-                self._batches.add(event, owner, batch.cause)
+                self._batches.add(event, rule, owner, self._first_location(record, batch.cause, owner), batch.cause)
             else:
-                self._batches.remove(event, owner)
+                self._db.execute("DELETE FROM events WHERE id = ?", (self._batches.row_of(event, owner, path),))
             text = f"{ADDED_TEXT}{event}" if is_added else f"{REMOVED_TEXT}{event}, because {detail}"
             self._writer.step(owner, record, "action ok", path, detail=f"Rule {rule}: {text}", event=event)
-            self._update_delivery(owner)
+            self._writer.stale.add(owner)
 
     def _batch_attempted(self, record: NumberedRecord, path: str, step: ActionStep) -> None:
         """All files of a batch get its failure and the steps that concern them all, but only the first retry."""
@@ -146,8 +238,9 @@ class Actions:
                 event=step.event,
                 detail=text if is_whole or owner == own else f"{text} (for {path} of the same batch)",
             )
-        for transfer in self._batches.set_state(step.event, outcome if outcome in (FAILED, RETRYING) else _RUNNING):
-            self._update_delivery(transfer)
+            if is_whole or owner == own:
+                self._note_push(record, step, owner, self._batches.row_of(step.event, owner))
+        self._set_outcome(step.event, result, WAITING)
 
     def _file_of_batch(self, location: str, cause: int) -> int:
         return self._batches.caused_by(cause) or self.transfers_of(0, location, cause)[0]
@@ -197,20 +290,6 @@ class Actions:
             self._writer.add_name(owner, no, target)
         if (place := self._writer.places.current(target)) is not None:
             self._writer.places.update(place._replace(upload=owner))
-
-    def _update_delivery(self, transfer: int) -> None:
-        worst = next(
-            (
-                state
-                for state in _WORST_FIRST
-                if self._db.execute(
-                    "SELECT 1 FROM events WHERE transfer = ? AND state = ? LIMIT 1", (transfer, state)
-                ).fetchone()
-            ),
-            _RUNNING,
-        )
-        if self._writer.columns(transfer, "delivery") != (worst,):
-            self._writer.change(transfer, delivery=worst)
 
 
 def _sentence(rule: str, step: ActionStep, result: ActionResult) -> str:

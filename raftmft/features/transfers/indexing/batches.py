@@ -1,7 +1,8 @@
 """Remembers which transfers are in which batch, in the table `events`.
 
-Each file has a row with a negative ID, in a range that the batch's event determines, so its `delivery` is derived and
-pruned like any other. Once the batch is closed, the row of the event itself says which records concern all its files.
+Each file has a row with a negative ID, in a range that the batch's event determines, so its delivery is derived and
+pruned like any other. The row of the event itself has the state with which a file joins. Once the batch is closed, that
+row also says which records concern all its files.
 """
 
 from __future__ import annotations
@@ -10,10 +11,11 @@ import re
 import sqlite3
 from typing import NamedTuple
 
-from raftmft.features.transfers.indexing.values import DONE, SUPERSEDED
-
 _RANGE = 1 << 24
 _OF_BATCH = f"BETWEEN -?1 * {_RANGE} AND -?1 * {_RANGE} + {_RANGE - 1}"
+OF_EVENT = f"(id = ?1 OR id {_OF_BATCH})"
+"""Selects the row of the event ?1, and those of its files if it is a batch."""
+EVENT_OF_ROW = f"CASE WHEN id > 0 THEN id ELSE ({_RANGE - 1} - id) / {_RANGE} END"
 
 
 class Closing(NamedTuple):
@@ -47,29 +49,34 @@ class BatchMembers:
         row = self._db.execute("SELECT no FROM reports WHERE idx = ? AND location = 'batch'", (index,)).fetchone()
         return row[0] if row else None
 
-    def add(self, event: int, transfer: int, index: int) -> None:
+    def add(self, event: int, rule: str, transfer: int, location: str, index: int) -> None:
         """Adds a file of this transfer, which has joined at a Raft index."""
         self._db.execute(
             "INSERT OR REPLACE INTO reports (idx, location, no) VALUES (?, 'batch', ?)",
             (index, transfer if self.caused_by(index) in (None, transfer) else 0),
         )
         self._db.execute(
-            f"INSERT OR IGNORE INTO events SELECT coalesce(max(id) + 1, -?1 * {_RANGE}), ?2, ?2, '' "
-            f"FROM events WHERE id {_OF_BATCH}",
+            "INSERT INTO events (id, owner, transfer) VALUES (?1,?2,?2) "
+            "ON CONFLICT (id) DO UPDATE SET owner = ?2, transfer = ?2 WHERE transfer = 0",
             (event, transfer),
+        )
+        self._db.execute(
+            f"INSERT INTO events SELECT (SELECT coalesce(max(id) + 1, -?1 * {_RANGE}) FROM events "
+            f"WHERE id {_OF_BATCH}), ?2, ?2, ?3, ?4, state, reason, remaining, '', NULL FROM events WHERE id = ?1",
+            (event, transfer, rule, location),
         )
 
-    def remove(self, event: int, transfer: int) -> None:
-        """Removes a file of this transfer."""
-        self._db.execute(
-            f"DELETE FROM events WHERE id = (SELECT id FROM events WHERE +id {_OF_BATCH} AND transfer = ?2)",
-            (event, transfer),
-        )
+    def row_of(self, event: int, transfer: int, location: str | None = None) -> int | None:
+        """Returns the row of a transfer's file at a location, or else its first row, or None if it has none."""
+        select = f"SELECT min(id) FROM events WHERE id {_OF_BATCH} AND transfer = ?2"
+        (row,) = self._db.execute(
+            f"{select} AND location = coalesce(?3, location)", (event, transfer, location)
+        ).fetchone()
+        return self.row_of(event, transfer) if row is None and location else row
 
     def close(self, event: int, index: int) -> None:
         """Notes the Raft index that is the cause in the records of the batch as a whole."""
-        for transfer in self.of(event, 1):
-            self._db.execute("INSERT OR REPLACE INTO events VALUES (?1,?2,?2,?3)", (event, transfer, f"batch {index}"))
+        self._db.execute("UPDATE events SET closed_idx = ? WHERE id = ?", (index, event))
 
     def describe(self, event: int, location: str, detail: str) -> None:
         """Stores the Closing from the record of a closed batch."""
@@ -83,18 +90,5 @@ class BatchMembers:
 
     def is_whole(self, event: int, cause: int) -> bool:
         """Returns whether a record with this cause concerns all files of the batch."""
-        row = self._db.execute("SELECT state FROM events WHERE id = ?", (event,)).fetchone()
-        return row is None or row[0] == f"batch {cause}"
-
-    def set_state(self, event: int, state: str) -> list[int]:
-        """Sets the state of all files, and returns their transfers if it has changed."""
-        if self._db.execute(f"SELECT state FROM events WHERE id {_OF_BATCH} LIMIT 1", (event,)).fetchone() == (state,):
-            return []
-        self._db.execute(f"UPDATE events SET state = ?2 WHERE id {_OF_BATCH}", (event, state))
-        if state == DONE:
-            self._db.execute(
-                f"UPDATE events SET state = ?2 WHERE id {_OF_BATCH} AND EXISTS (SELECT 1 FROM steps WHERE "
-                "owner = events.owner AND event = ?1 AND what = 'action skipped')",
-                (event, SUPERSEDED),
-            )
-        return self.of(event)
+        row = self._db.execute("SELECT closed_idx FROM events WHERE id = ?", (event,)).fetchone()
+        return row is None or row[0] in (None, cause)

@@ -77,7 +77,7 @@ class Uploads:
         there = self._places.current(location)
         content = {"size": record.size, "digest": packed(record.digest)}
         if (no := writer.take_note(record, "released")) is not None:
-            writer.change(no, record, result=OK, detail=None, **content)
+            writer.change(no, record, result=OK, detail=None, is_tracked=writer.state.records_event_states, **content)
             if writer.columns(no, "path") == (record.path,):  # after a rename, its label was only inferred
                 writer.change(no, label=record.label)
             writer.step(no, record, "published", location)
@@ -91,7 +91,7 @@ class Uploads:
                 self._places.update(there._replace(mark=mark))
                 writer.attach_scan(there.upload, record, location)
                 return
-            no = writer.add(record, UPLOAD, OK, location)
+            no = writer.add(record, UPLOAD, OK, location, is_tracked=writer.state.records_event_states)
             if opened is not None and opened.size and there is None:
                 self._resumed(record, opened)
         writer.attach_scan(no, record, location)
@@ -320,9 +320,7 @@ class Uploads:
         That is so after an fsync, which needs no new open, if the sender fills its empty or temporary file or promptly
         appends to its file, and for a later block of an FTP upload.
         """
-        user, session, time, size, result, delivery = self._writer.columns(
-            there.upload, "user, session, time, size, result, delivery"
-        )
+        user, session, time, size, result = self._writer.columns(there.upload, "user, session, time, size, result")
         if user != record.user or result != OK:
             return False
         if opened is None:
@@ -335,21 +333,31 @@ class Uploads:
         if (
             session == record.session
             and 0 < opened.size == size
-            and not delivery
+            and not self._is_handled(there.upload)
             and self._db.execute("SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone()
         ):
             return self._writer.state.joins_ftps_blocks
-        return is_unfinished and not delivery and record.time - time <= FRESH_MS
+        return is_unfinished and record.time - time <= FRESH_MS and not self._is_handled(there.upload)
+
+    def _is_handled(self, no: int) -> bool:
+        """Returns whether a rule has finished with an upload, or has attempted it in vain."""
+        return bool(
+            self._db.execute(
+                "SELECT 1 FROM events WHERE transfer = ?1 AND state IN ('done', 'superseded') UNION ALL "
+                "SELECT 1 FROM steps WHERE owner = ?1 AND what IN ('action retrying', 'action failed')",
+                (no,),
+            ).fetchone()
+        )
 
     def _is_awaiting_sender(self, no: int, time: int) -> bool:
         """Returns whether its user's request at this time is still part of an upload (core/fs/blocks.py)."""
         if not self._writer.state.waits_for_senders:
             return False
-        sender, began, delivery = self._writer.columns(no, "session, time, delivery")
+        sender, began = self._writer.columns(no, "session, time")
         (latest,) = self._db.execute(
             "SELECT max(time) FROM steps WHERE owner = ? AND what IN ('continued', 'renamed', 'moved')", (no,)
         ).fetchone()
-        if delivery or time - (latest or began) >= QUIET_MS + MARGIN_MS:
+        if time - (latest or began) >= QUIET_MS + MARGIN_MS or self._is_handled(no):
             return False
         return not self._writer.sessions.get(sender, time).ended  # a client may continue in another session
 
@@ -357,11 +365,11 @@ class Uploads:
         """Hides the empty file with which a client has reserved the final name."""
         if (place := self._places.last(location)) is None or place.upload == no:
             return
-        session, time, size, delivery = self._writer.columns(place.upload, "session, time, size, delivery")
+        session, time, size = self._writer.columns(place.upload, "session, time, size")
         if (
             session == record.session
             and size == 0
-            and not delivery
+            and not self._is_handled(place.upload)
             and record.time - time <= FRESH_MS
             and (self._writer.columns(no, "size") != (0,))
         ):

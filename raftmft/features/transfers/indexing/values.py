@@ -8,7 +8,9 @@ HELD = "held"
 UNKNOWN = "unknown"
 SUPERSEDED = "superseded"
 DONE = "done"
-UNDELIVERED = (FAILED, UNKNOWN, HELD, RETRYING, WAITING)
+FAILING = (FAILED, UNKNOWN)
+"""The deliveries that count among the failures."""
+UNDELIVERED = (*FAILING, HELD, RETRYING, WAITING)
 WORST_FIRST = (*UNDELIVERED, SUPERSEDED, DONE)
 NO_RULE = "none"
 """The `delivery` of an upload that no rule has matched."""

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.coverage import LogCoverage
 from raftmft.core.names import bytes_of
+from raftmft.features.transfers.indexing import deliveries
 from raftmft.features.transfers.indexing.places import FilePlace, Places
 from raftmft.features.transfers.indexing.sessions import IndexedSession, Mounts, Sessions
 from raftmft.features.transfers.indexing.steps import ARRIVALS
@@ -89,6 +90,8 @@ class TransferWriter:
     def __init__(self, db: sqlite3.Connection) -> None:
         self.db = db
         self.changed: set[int] = set()
+        self.stale: set[int] = set()
+        """The transfers whose events have changed. Their `deliveries` are derived once, by `save`."""
         self.arrivals: list[tuple[int, int, str]] = []
         self._last_uses: dict[int, int] = {}
         self.state = IndexerState.load(db)
@@ -101,6 +104,11 @@ class TransferWriter:
         """Stores the state after a batch whose last record has this time."""
         self.state.last_directory = self.places.last_directory
         self.sessions.save(time)
+        for no in self.stale:
+            derived = deliveries.derive(self.db, no)
+            text = json.dumps(derived, separators=(",", ":")) if derived else None
+            if self.columns(no, "deliveries") != (text,):
+                self.change(no, deliveries=text, delivery=deliveries.worst_state(derived))
         self.db.executemany("UPDATE sessions SET used_idx = max(used_idx, ?2) WHERE id = ?1", self._last_uses.items())
         self.db.execute("UPDATE position SET state = ?", (json.dumps(vars(self.state)),))
 
