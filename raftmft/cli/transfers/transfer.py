@@ -201,7 +201,12 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
             "--path for all records",
             err=True,
         )
-    elif name and not one["limited"] and len(one["timeline"]) == 1 and not one["locations"]:
+    elif (
+        name
+        and not one["limited"]
+        and not one["locations"]
+        and {step["step"] for step in one["timeline"][1:]} <= {"unmatched"}
+    ):
         click.echo(f"no file of this transfer matches '{one_line(name)}'; omit --name to see all", err=True)
 
 

@@ -501,7 +501,7 @@ def test_delivery_is_the_worst_state_of_the_events_until_a_retry_succeeds(w):
     ):
         step()
         states.append((w.transfers()[0].delivery, len(w.rows(failed=True))))
-    assert states == [("done", 0), ("retrying", 0), ("failed", 1), ("failed", 1), ("", 0), ("done", 0)]
+    assert states == [("waiting", 0), ("retrying", 0), ("failed", 1), ("waiting", 0), ("waiting", 0), ("done", 0)]
     step = w.timeline(0).steps[2]
     assert (step.rule, step.event, step.state, step.text) == (
         "one",
@@ -561,7 +561,7 @@ def test_the_delivery_state_of_a_download_rule_belongs_to_the_download(w):
     w.send("a")
     w.fetch("a")
     w.act(1, "delete")
-    assert [one.delivery for one in w.transfers()] == ["", "done"]
+    assert [one.delivery for one in w.transfers()] == ["none", "done"]
     removed_and_kept = ["deleted /ann/a"] * 2
     assert w.story(1) == ["uploaded /ann/a", "downloaded /ann/a", *removed_and_kept, "action /ann/a", []]
 
@@ -571,5 +571,5 @@ def test_the_delivery_of_a_rule_on_failed_uploads_is_not_that_of_the_file_with_t
     w.send("f/a")
     w.report("/f/a", "quota", label="/:f/a")
     w.attempt(1)
-    assert [(one.result, one.delivery) for one in w.transfers()] == [("ok", ""), ("failed", "")]
+    assert [(one.result, one.delivery) for one in w.transfers()] == [("ok", "none"), ("failed", "")]
     assert [one.rule for one in w.timeline(1).steps if one.step == "action"]

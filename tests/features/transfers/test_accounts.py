@@ -43,7 +43,7 @@ async def test_history_follows_two_users_who_swap_their_names(w):
     w.download((w.login("bolt"), b"a"))
     shown = await w.get(f"/transfers/{first}")
     assert (shown["user"], shown["account"], shown["locations"]) == ("acme", "bolt", ["/bolt/a"])
-    assert [step["step"] for step in shown["timeline"]] == ["uploaded", "renamed", "renamed", "downloaded"]
+    assert [step["step"] for step in shown["timeline"]] == ["uploaded", "renamed", "renamed", "downloaded", "unmatched"]
     w.caller = MANAGER
     assert await w.files(kind="upload") == "abc"
     assert (await w.get(f"/transfers/{first}/receipt"))["receipt"]["transfer"]["user"] == "acme"

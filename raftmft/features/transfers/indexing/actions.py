@@ -24,6 +24,7 @@ from raftmft.core.audit.kinds import (
     Resent,
 )
 from raftmft.features.transfers.indexing.batches import OF_EVENT, BatchMembers
+from raftmft.features.transfers.indexing.deliveries import names_in
 from raftmft.features.transfers.indexing.places import mark_of, next_move
 from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, SUPERSEDED, WAITING
 from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter
@@ -36,8 +37,9 @@ REMOVED_TEXT = "removed from batch "
 """These two are stored in the index, where ../lineage.py finds them. They cannot be reworded."""
 _OUTCOMES = {SUCCEEDED: "ok", GAVE_UP: FAILED, SKIPPED: SKIPPED, SENT: SENT}
 _PUSH = re.compile(
-    rf"(?:{ON_FAILURE})?push to (?:(?:.*? \()?connection (?P<connection>[^\s)]+)\)?|.*?)"
-    r"(?: as (?P<name>.*?))?(?: \(file \d+ of \d+\))?",
+    rf"(?:{ON_FAILURE})?push to "
+    r"(?:.*? \(connection (?P<connection>[^:]+?)\)(?: as (?P<name>.*?))?|connection (?P<missing>[^:]+?)|.*?)"
+    r"(?: \(file \d+ of \d+\))?",
     re.DOTALL,
 )
 _STORED_AS = "stored as "
@@ -91,9 +93,11 @@ class Actions:
             event,
             state=change.state,
             reason=ActionResult.parse(record.outcome).answer,
-            remaining=" ".join(change.connections),
+            remaining=":".join(change.connections),
         )
         if change.state == WITHDRAWN:
+            # A rule did match, but the upload has turned out to be unfinished.
+            self._writer.change(self.transfers_of(event, record.path, change.cause)[1], is_tracked=False)
             self._db.execute(f"DELETE FROM events WHERE {OF_EVENT}", (event,))
 
     def _file_attempted(self, record: NumberedRecord, step: ActionStep) -> None:
@@ -161,11 +165,11 @@ class Actions:
         """If an attempt is a push, follows its connection in a row of `events`, and adds it to `pushes`."""
         if (push := _PUSH.fullmatch(step.action)) is None:
             return
-        connection = push["connection"] or ""
+        connection = push["connection"] or push["missing"] or ""
         result = ActionResult.parse(record.outcome)
         known = self._db.execute("SELECT remaining, reached FROM events WHERE id = ?", (row,)).fetchone()
         if connection and known:
-            remaining, reached = map(str.split, known)
+            remaining, reached = map(names_in, known)
             if connection not in remaining:  # an old log has not announced it
                 remaining.append(connection)
             if result.state in (SUCCEEDED, SKIPPED):
@@ -174,7 +178,7 @@ class Actions:
                     remaining.remove(connection)
             self._db.execute(
                 "UPDATE events SET remaining = ?, reached = ? WHERE id = ?",
-                (" ".join(remaining), " ".join(reached), row),
+                (":".join(remaining), ":".join(reached), row),
             )
             self._writer.stale.add(transfer)
         if result.state != SUCCEEDED:
@@ -213,6 +217,7 @@ class Actions:
                 self._batches.add(event, rule, owner, self._first_location(record, batch.cause, owner), batch.cause)
             else:
                 self._db.execute("DELETE FROM events WHERE id = ?", (self._batches.row_of(event, owner, path),))
+                self._writer.change(owner, is_tracked=False)
             text = f"{ADDED_TEXT}{event}" if is_added else f"{REMOVED_TEXT}{event}, because {detail}"
             self._writer.step(owner, record, "action ok", path, detail=f"Rule {rule}: {text}", event=event)
             self._writer.stale.add(owner)

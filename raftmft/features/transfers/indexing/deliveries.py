@@ -41,14 +41,19 @@ def derive(db: sqlite3.Connection, transfer: int) -> list[Delivery]:
         "WHERE transfer = ? AND rule != '' ORDER BY 2",
         (transfer,),
     ):
-        pending = tuple(remaining.split()) if state in UNDELIVERED else ()
-        latest = Delivery(rule, event, state, reason, (*reached.split(), *pending), "", pending)
+        pending = tuple(names_in(remaining)) if state in UNDELIVERED else ()
+        latest = Delivery(rule, event, state, reason, (*names_in(reached), *pending), "", pending)
         if (earlier := files[rule].get(location)) is not None:
             latest = latest._replace(connections=earlier.connections + latest.connections)
             if earlier.state == DONE:
                 latest = latest._replace(state=DONE, resend=state, pending=())
         files[rule][location] = latest
     return [_combined(list(files[rule].values())) for rule in sorted(files)]
+
+
+def names_in(text: str) -> list[str]:
+    """Returns the connections in `remaining` or `reached`. No name contains a colon."""
+    return text.split(":") if text else []
 
 
 def worst_state(deliveries: Iterable[Delivery]) -> str:

@@ -75,9 +75,10 @@ class Uploads:
         location = record.location
         mark = mark_of(record.digest)
         there = self._places.current(location)
-        content = {"size": record.size, "digest": packed(record.digest)}
+        is_tracked = writer.state.records_event_states
+        content = {"size": record.size, "digest": packed(record.digest), "is_tracked": is_tracked}
         if (no := writer.take_note(record, "released")) is not None:
-            writer.change(no, record, result=OK, detail=None, is_tracked=writer.state.records_event_states, **content)
+            writer.change(no, record, result=OK, detail=None, **content)
             if writer.columns(no, "path") == (record.path,):  # after a rename, its label was only inferred
                 writer.change(no, label=record.label)
             writer.step(no, record, "published", location)
@@ -91,7 +92,7 @@ class Uploads:
                 self._places.update(there._replace(mark=mark))
                 writer.attach_scan(there.upload, record, location)
                 return
-            no = writer.add(record, UPLOAD, OK, location, is_tracked=writer.state.records_event_states)
+            no = writer.add(record, UPLOAD, OK, location, is_tracked=is_tracked)
             if opened is not None and opened.size and there is None:
                 self._resumed(record, opened)
         writer.attach_scan(no, record, location)
@@ -266,6 +267,7 @@ class Uploads:
         if is_temporary or self._is_awaiting_sender(no, record.time):
             alias = None if is_temporary else path
             self._writer.change(no, path=record.target, label=label_of(target), origin=origin or source, alias=alias)
+            self._writer.change(no, is_tracked=self._writer.state.records_event_states)
             if self._writer.columns(no, "result") == (FAILED,):  # an earlier rename had failed
                 self._writer.change(no, result=OK, reason=None, detail=None)
             self._absorb_placeholder(record, no, target)
