@@ -12,7 +12,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass
 
-from raftmft.core.audit.kinds import with_target
+from raftmft.core.audit.kinds import ENDED_BY_SERVER, with_target
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import FILE_TOO_LARGE, NO_SPACE_LEFT, Code
@@ -141,8 +141,12 @@ class FailureReporter:
     def __init__(self, link: NodeLink, user: UserSession) -> None:
         self._link = link
         self._user = user
-        self.interruption = "the client disconnected before the upload was complete"
-        """The message for an interrupted upload."""
+        self.interruption = (LOST, "the client disconnected before the upload was complete")
+        """The reason and message for an interrupted upload."""
+
+    def explain_interruption(self, cause: str, *, is_timeout: bool = False) -> None:
+        """Sets why an upload is interrupted. With `is_timeout`, the server has stopped waiting for the client."""
+        self.interruption = (ENDED_BY_SERVER if is_timeout else LOST, cause)
 
     def of(
         self, operation: str, where: bytes | Handle, target: bytes | None = None, *, may_be_missing: bool = False
@@ -201,14 +205,13 @@ class FailureReporter:
             reason = "error"
             message = "the client reported that it could not send the whole file"
         elif end_reason := self._user.login.end_reason:
-            reason = LOST
+            reason = LOST if end_reason == LOST else ENDED_BY_SERVER
             message = f"the session ended before the upload was complete: {end_reason}"
         elif isinstance(error, Refused):
-            reason = LOST
+            reason = ENDED_BY_SERVER
             message = "the session ended before the upload was complete"
         else:
-            reason = LOST
-            message = self.interruption
+            reason, message = self.interruption
         return OperationFailed(self._user.id, UPLOAD, upload.path, reason, message, size, number)
 
     async def send(self, report: OperationFailed | None) -> None:

@@ -140,9 +140,9 @@ class StreamUpload:
             return entry is not None and entry.id != 0 and entry.size > 0
         return entry is None or entry.id != upload.file or entry.size > 0
 
-    def explain_interruption(self, cause: str) -> None:
+    def explain_interruption(self, cause: str, *, is_timeout: bool = False) -> None:
         """Sets the message with which the audit log records that the upload was interrupted."""
-        self._files.parts().failures.interruption = cause
+        self._files.parts().failures.explain_interruption(cause, is_timeout=is_timeout)
 
     async def _store(self, data: memoryview) -> None:
         if data and not self._files.try_write(self._handle, self._offset, data):

@@ -77,6 +77,8 @@ KINDS = (
     AS2,
 )
 
+ENDED_BY_SERVER = "ended by server"
+"""The reason for a transfer whose session the server has ended. The log has it from feature level 16."""
 REASONS = (
     "name not allowed",
     "too large",
@@ -91,6 +93,7 @@ REASONS = (
     "no space",
     "unavailable",
     "connection lost",
+    ENDED_BY_SERVER,
     "invalid",
     "error",
 )

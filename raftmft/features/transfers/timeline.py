@@ -6,6 +6,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import NamedTuple
 
+from raftmft.core.audit.kinds import ENDED_BY_SERVER
 from raftmft.core.audit.query import END
 from raftmft.features.transfers.accounts import Accounts
 from raftmft.features.transfers.database import first_key
@@ -290,7 +291,7 @@ def _upload_step(upload: Transfer, origin: str | None, was_received: bool) -> Ti
     if was_received:
         text = f"Uploaded to {location} ({size_text(upload.size or 0)}) {_by(upload)}"
         return _own_step(upload, "uploaded", text, OK)._replace(location=location)
-    step = "interrupted" if upload.reason == "connection lost" else "refused"
+    step = "interrupted" if upload.reason in ("connection lost", ENDED_BY_SERVER) else "refused"
     what = "An upload" if upload.times == 1 else f"{upload.times} uploads"
     ending = "failed" if step == "refused" else "was interrupted" if upload.times == 1 else "were interrupted"
     return _own_step(

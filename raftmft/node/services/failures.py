@@ -13,10 +13,18 @@ from contextlib import suppress
 import trio
 
 from raftmft.core.audit.commands import FailedOperation, RecordFailures
-from raftmft.core.audit.kinds import DOWNLOAD_FAILED, OPERATION_FAILED, REASONS, UPLOAD_FAILED, with_target
+from raftmft.core.audit.kinds import (
+    DOWNLOAD_FAILED,
+    ENDED_BY_SERVER,
+    OPERATION_FAILED,
+    REASONS,
+    UPLOAD_FAILED,
+    with_target,
+)
 from raftmft.core.command import RELEASE_0_7, Path
 from raftmft.core.fs.failures import MAX_DETAIL_CHARS, MAX_FAILURES
 from raftmft.core.fs.namespace import DIRECTORY
+from raftmft.core.fs.opens import CONNECTION_LOST
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
@@ -199,9 +207,10 @@ class Failures:
             path = path_text(failed.path)
             if (profile := self._machine.profiles.get(failed.user)) is not None:
                 label = profile.view.label(failed.path)
+        is_unknown = failed.reason == ENDED_BY_SERVER and self._machine.settings.level < RELEASE_0_7
         return FailedOperation(
             failed.kind,
-            failed.reason,
+            CONNECTION_LOST if is_unknown else failed.reason,
             failed.detail,
             failed.times,
             failed.user,

@@ -89,7 +89,7 @@ async def _upload(
                     detector.check()
             except ConnectionLost as error:
                 if not transfer.is_interrupted:
-                    upload.explain_interruption(str(error))
+                    upload.explain_interruption(str(error), is_timeout=isinstance(error, TooSlow))
                 raise
             except FILE_ERRORS:
                 transfer.close_later()  # after a reset, most clients would not read the reply that gives the reason
@@ -120,7 +120,7 @@ async def _receive(
                 upload.leaves_partial = not detector.looks_converted  # the client would resume at the wrong byte
             await upload.write(buffer[:size] if text is None else memoryview(text.convert(buffer[:size])))
     except TooSlow:
-        raise ConnectionLost(f"nothing has arrived for {limits.STALL_LIMIT_S:g} seconds") from None
+        raise TooSlow(f"nothing has arrived for {limits.STALL_LIMIT_S:g} seconds") from None
     except ConnectionLost:
         if not stream.has_bare_fin:
             ending = "was reset" if stream.is_lost else "ended within a TLS record"

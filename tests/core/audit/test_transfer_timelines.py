@@ -347,6 +347,20 @@ def test_each_download_has_its_own_result_and_refers_to_the_upload_that_it_read(
     assert [step.transfer for step in w.timeline(whole).steps[:3]] == [old.id, whole.id, lost.id]
 
 
+@pytest.mark.parametrize(
+    ("ending", "reason"),
+    [("drained", "ended by server"), ("closed", "connection lost"), ("worker died", "connection lost")],
+)
+def test_only_the_transfers_that_end_with_their_session_get_the_reason_of_the_server(w, ending, reason):
+    w.send("a", 100)
+    w.fetch("a", ending="lost", part=(0, 10))
+    w.now_ms += 60_000
+    w.report("/cancelled", "connection lost")
+    w.fetch("a", ending="lost", part=(0, 20))
+    w.ok(c.Logout(w.ann, ending))
+    assert [one.reason for one in w.transfers()[1:]] == ["connection lost", "connection lost", reason]
+
+
 def test_a_download_in_segments_is_one_row_and_a_resume_is_a_second(w):
     w.send("a", 100)
     w.fetch("a", part=(0, 60))

@@ -49,7 +49,7 @@ def test_failures_clients_and_last_logins_are_recorded(lone: Cluster, tmp_path: 
         ("upload_failed", "/scp.exe", "name not allowed"),
         ("upload_failed", "/scp.csv", "too large"),
         ("download_failed", "/no.csv", "not found"),
-        ("upload_failed", "/cut.csv", "connection lost"),
+        ("upload_failed", "/cut.csv", "ended by server"),
     ]
     assert [failures[at]["size"] for at in (1, 4, 6)] == [700_000, 700_000, 5]
     clients = [record for record in records if record["kind"] == "client"]

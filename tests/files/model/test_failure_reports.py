@@ -98,7 +98,7 @@ async def test_the_upload_of_a_killed_session_is_reported_with_the_cause(cluster
     cluster.apply(c.SessionKill(sftp.server.session.id, "root"))
     sftp.server.session.end_reason = "killed by an administrator"
     await sftp.lose()
-    assert reports(sftp) == [("upload", "/cut", "connection lost", 5)]
+    assert reports(sftp) == [("upload", "/cut", "ended by server", 5)]
     assert sftp.node.failures[0].detail.endswith(": killed by an administrator")
     assert "upload_failed" not in cluster.world.kinds(), "the state machine leaves the record to the worker"
 

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.audit.kinds import Failure
+from raftmft.core.audit.kinds import ENDED_BY_SERVER, Failure
+from raftmft.core.fs.opens import CONNECTION_LOST
+from raftmft.core.identity.sessions import WORKER_DIED
 from raftmft.features.transfers.indexing.sessions import LINGER_MS
 from raftmft.features.transfers.indexing.values import FAILED
 from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter, label_of
@@ -21,6 +23,10 @@ REFUSAL = "refusal"
 ENDING = "ending"
 """A source of a failure: the end of the transfer."""
 MAX_RECENT = 256
+CUT_MS = 2000
+"""How long the record of a transfer's end can precede that of the session's end that has caused it."""
+_NOT_CUT = ("closed", "idle", CONNECTION_LOST, WORKER_DIED)
+"""The ends of a session in which the server has not stopped a transfer."""
 _SAME_CAUSE = ({"scan result", "unavailable", "error"}, {"retention", "permission"})
 """A report and a refusal describe the same failure only if their reasons are in one of these sets."""
 
@@ -56,6 +62,7 @@ class Failures:
         recent = self._writer.session(record).failures
         recent.append([kind, record.path, location, no, record.time, failure.reason, [source]])
         del recent[:-MAX_RECENT]
+        self._attribute(record, recent[-1])
         if source == REPORT:
             self.reported(record, no)
         return no
@@ -81,7 +88,26 @@ class Failures:
             self._writer.change(no, **columns)
         recent[5] = columns.get("reason", recent[5])
         sources.append(source)
+        self._attribute(record, recent)
         return int(no)
+
+    def session_ended(self, record: NumberedRecord) -> None:
+        """If the server has ended the session, gives its cause to the transfers that end with it."""
+        if record.kind == "session_expired" or record.outcome in _NOT_CUT:
+            return
+        session = self._writer.session(record)
+        session.cut = record.outcome
+        for recent in session.failures:
+            if recent[4] >= record.time - CUT_MS:
+                self._attribute(record, recent)
+
+    def _attribute(self, record: NumberedRecord, recent: list[Any]) -> None:
+        """Only a report knows who has ended a transfer, and only the end of the session always knows why."""
+        _, _, _, no, _, reason, sources = recent
+        is_ours = reason == ENDED_BY_SERVER or (reason == CONNECTION_LOST and REPORT not in sources)
+        if is_ours and (cut := self._writer.session(record).cut):
+            progress = "" if REPORT in sources else f"{self._writer.columns(no, 'detail')[0]}; "
+            self._writer.change(no, reason=ENDED_BY_SERVER, detail=f"{progress}the session was ended: {cut}")
 
     def reported(self, record: NumberedRecord, no: int) -> None:
         """Remembers the transfer that a report is about, because the report may trigger rules."""

@@ -22,13 +22,14 @@ class IndexedSession:
     """The state of a session. Its values are JSON's types, so that it is the same after it was stored and loaded.
 
     `writes` and `reads` have the open files by path, and `failures` has the recent failed transfers, which a second
-    record may describe again. `ended` is the time since which it lingers, or 0.
+    record may describe again. `ended` is the time since which it lingers, or 0. `cut` says why the server ended it.
     """
 
     client: str = ""
     link: int | None = None
     email: str | None = None
     ended: int = 0
+    cut: str = ""
     is_stored: bool = False
     writes: dict[str, list[Any]] = field(default_factory=dict)
     reads: dict[str, list[list[Any]]] = field(default_factory=dict)

@@ -161,6 +161,7 @@ class Uploads:
             for path, opened in session.writes.items():
                 self._never_stored(record, path, Opened(*opened), failure)
         session.writes.clear()
+        self._failures.session_ended(record)
         session.ended = max(1, record.time)
 
     # --- inspection ------------------------------------------------------------------------------------------------

@@ -119,6 +119,9 @@ class _Incoming:
                 except (HttpError, Mismatch) as error:
                     await upload.refuse(str(error))
                     raise
+                except BodyCut as cut:
+                    files.parts().failures.explain_interruption(str(cut), is_timeout=cut.error.status == 408)
+                    raise
                 upload.require(self._condition)
                 return await upload.commit(self._mtime)
 

@@ -167,7 +167,7 @@ def _check_downloads(
         received = Counter(one.digest for one in requests[key] if one.outcome == ACKNOWLEDGED)
         listed = Counter(files.digest_in(row) for row in rows[key] if row["result"] == "ok")
         # If a node or the connection fails at the end of a download, only one side knows that it was complete.
-        interrupted = sum(row["reason"] == "connection lost" for row in rows[key])
+        interrupted = sum(row["reason"] in ("connection lost", "ended by server") for row in rows[key])
         unknown = len(requests[key]) - received.total()
         missing = received - listed
         surplus = listed - received
