@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from datetime import datetime
+from itertools import batched
 from typing import Any
 from urllib.parse import quote
 
@@ -11,7 +13,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import LIMIT_S, Preview, PreviewedCommand
-from raftmft.cli.common.inputs import WHOLE_DAY, Moment, any_holder_option
+from raftmft.cli.common.inputs import WHOLE_DAY, Moment, any_holder_option, combined
 from raftmft.cli.common.output import exit_if_json, note_holders, note_removed, print_table, progress, say, size_text
 from raftmft.cli.transfers.documents import COMMANDS
 from raftmft.errors import RaftmftError
@@ -20,6 +22,7 @@ from raftmft.features.transfers.model import DEFAULT_LIMIT, FAILED, KINDS, MAX_L
 from raftmft.text.display import actor_text, clipped, counted, one_line
 
 POLL_S = 0.5
+RESEND_PAGE = 500
 MAX_REASON_CHARS = 120
 
 
@@ -36,50 +39,57 @@ def _check_id(text: str | None) -> None:
         )
 
 
+_filter_options = combined(
+    click.option("--user", help="Only transfers of this user, also under former names, or through this user's links."),
+    any_holder_option,
+    click.option(
+        "--visitor",
+        metavar="TEXT",
+        help="Only transfers through links by a recipient or uploader whose address or name contains this text.",
+    ),
+    click.option(
+        "--name",
+        metavar="GLOB",
+        help="Only files whose name matches, such as 'orders-*.csv'. A pattern with a slash matches the path. "
+        "Case is ignored. An upload is also found by later names, by files that rules made from it, and by "
+        "their remote names.",
+    ),
+    click.option("--kind", type=click.Choice(KINDS), help="Only uploads or only downloads."),
+    click.option(
+        "--failed", is_flag=True, help="Only transfers that have failed, or whose delivery has failed or is unknown."
+    ),
+    click.option("--rule", metavar="NAME", help="Only transfers that this rule has handled or is going to handle."),
+    click.option(
+        "--connection", metavar="NAME", help="Only transfers that a rule has pushed or is going to push there."
+    ),
+    click.option(
+        "--undelivered",
+        is_flag=True,
+        help="Only transfers whose delivery is waiting, retrying, held, unknown or failed. With --rule or "
+        "--connection, only that delivery counts.",
+    ),
+    click.option("--result", type=click.Choice(RESULTS), help="Only transfers with this result."),
+    click.option("--folder", help="Only transfers in this shared folder."),
+    click.option(
+        "--since",
+        type=Moment(back=True),
+        metavar="TIME",
+        help="Only transfers from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h for 2 hours ago.",
+    ),
+    click.option(
+        "--until",
+        type=Moment(WHOLE_DAY, back=True),
+        metavar="TIME",
+        help="Only transfers before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its end.",
+    ),
+    click.option("--before", metavar="ID", help="Only transfers that are older than this one."),
+)
+
+
 @transfer.command(
     "list", more_formats=("csv",), epilog="Example: raftmft transfer list --user acme --name '*.csv' --since yesterday"
 )
-@click.option("--user", help="Only transfers of this user, also under former names, or through this user's links.")
-@any_holder_option
-@click.option(
-    "--visitor",
-    metavar="TEXT",
-    help="Only transfers through links by a recipient or uploader whose address or name contains this text.",
-)
-@click.option(
-    "--name",
-    metavar="GLOB",
-    help="Only files whose name matches, such as 'orders-*.csv'. A pattern with a slash matches the path. "
-    "Case is ignored. An upload is also found by later names, by files that rules made from it, and by "
-    "their remote names.",
-)
-@click.option("--kind", type=click.Choice(KINDS), help="Only uploads or only downloads.")
-@click.option(
-    "--failed", is_flag=True, help="Only transfers that have failed, or whose delivery has failed or is unknown."
-)
-@click.option("--rule", metavar="NAME", help="Only transfers that this rule has handled or is going to handle.")
-@click.option("--connection", metavar="NAME", help="Only transfers that a rule has pushed or is going to push there.")
-@click.option(
-    "--undelivered",
-    is_flag=True,
-    help="Only transfers whose delivery is waiting, retrying, held, unknown or failed. With --rule or --connection, "
-    "only that delivery counts.",
-)
-@click.option("--result", type=click.Choice(RESULTS), help="Only transfers with this result.")
-@click.option("--folder", help="Only transfers in this shared folder.")
-@click.option(
-    "--since",
-    type=Moment(back=True),
-    metavar="TIME",
-    help="Only transfers from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h for two hours ago.",
-)
-@click.option(
-    "--until",
-    type=Moment(WHOLE_DAY, back=True),
-    metavar="TIME",
-    help="Only transfers before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its end.",
-)
-@click.option("--before", metavar="ID", help="Only transfers that are older than this one.")
+@_filter_options
 @click.option(
     "--limit",
     type=click.IntRange(1, MAX_LIMIT),
@@ -210,13 +220,14 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
         click.echo(f"no file of this transfer matches '{one_line(name)}'; omit --name to see all", err=True)
 
 
-@transfer.command(cls=PreviewedCommand, epilog="Example: raftmft transfer resend 1234 --rule to-bank")
-@click.argument("id_", metavar="ID")
+@transfer.command(cls=PreviewedCommand, epilog="Example: raftmft transfer resend --connection erp --since yesterday")
+@click.argument("id_", metavar="[ID]", required=False)
+@_filter_options
 @click.option(
-    "--rule",
-    metavar="NAME",
-    help="The rule to run, which can be a later one of a chain. This is needed if several rules have handled the "
-    "file, unless only one of them pushes.",
+    "--resume",
+    type=click.IntRange(1),
+    metavar="RUN",
+    help="Continue an interrupted resend by filter, without the files that it has sent.",
 )
 @click.option(
     "--force",
@@ -224,13 +235,18 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
     help="Send the file as the newest version, even if a correction has followed. This does not override "
     "overwrite=no. To undo it, resend the correction with --force.",
 )
-def resend(client: Client, output: str, preview: Preview, id_: str, rule: str | None, force: bool) -> None:
-    """Send a file again.
+def resend(client: Client, output: str, preview: Preview, id_: str | None, force: bool, **filters: Any) -> None:
+    """Send one file again, or all uploads that match the filters.
 
     For the ID of an upload, the rule that has handled it runs again on the same content, or on its whole batch. For a
     download, the file is put back so that it can be fetched again. The content must still exist in a file, a version or
     the trash. It may have been moved, renamed or copied. A file that is put back needs a free name, and triggers no
     rules.
+
+    With an ID, --rule chooses the rule, which can be a later one of a chain. This is needed if several rules have
+    handled the file, unless only one of them pushes. With --connection, the rule delivers only to that connection: its
+    other pushes, copies and notifications are not repeated. Filters select up to 20,000 uploads, which are sent in the
+    order of their arrival. The preview counts those that cannot be sent, and the others are sent without them.
 
     The resend is refused if the upload failed, the rule is disabled, the file has a waiting or failed event, or a new
     user has the name of its removed sender. A resent file never joins another batch.
@@ -240,13 +256,48 @@ def resend(client: Client, output: str, preview: Preview, id_: str, rule: str | 
     PGP gives other content each time, so the partner must have removed the first file.
     """
     _check_id(id_)
+    given = {name: value for name, value in {**filters, "force": force}.items() if value}
+    if id_ and given.keys() - {"rule", "connection", "force"}:
+        raise click.UsageError("give either an ID or filters; an ID takes only --rule, --connection and --force.")
     _complete(client, "/api/v1/transfers", limit=1)
-    preview.confirm("transfer resend", f"Send transfer {id_} again?", id=id_, rule=rule, force=force)
-    value = client.call(
-        "POST", f"/api/v1/transfers/{quote(id_)}/resend", {"rule": rule or "", "force": force}, timeout_s=LIMIT_S
-    )
+    if not id_:
+        _resend_all(client, output, preview, given)
+        return
+    preview.confirm("transfer resend", f"Send transfer {id_} again?", id=id_, **given)
+    value = client.call("POST", f"/api/v1/transfers/{quote(id_)}/resend", {"force": force, **given}, timeout_s=LIMIT_S)
     queued = f"{counted(value['files'], 'file')} queued for rule {value['rule']}; see raftmft transfer show {id_}"
     say(output, value, queued if value["rule"] else one_line(f"{value['path']} can be downloaded again"))
+
+
+def _resend_all(client: Client, output: str, preview: Preview, query: dict[str, Any]) -> None:
+    (plan,) = preview.confirm_all("transfer resend-all", "Send these files again?", [query])
+    if plan["refusal"]:
+        raise RaftmftError(plan["refusal"])
+    body = {
+        name: value for name, value in (query | plan).items() if name in ("connection", "force", "run", "previewed")
+    }
+    # The options have absolute times, so that the command selects the same transfers later.
+    options = " ".join(
+        f"--{name.replace('_', '-')}" + ("" if value is True else f"={shlex.quote(str(value))}")
+        for name, value in (query | {"resume": plan["run"]}).items()
+    )
+    click.echo(f"if this is interrupted, continue without duplicates: raftmft transfer resend {options}", err=True)
+    left = len(plan["deliveries"])
+    total: dict[str, Any] = {"files": 0, "skipped": []}
+    try:
+        with progress("resending") as show:
+            for page in batched(plan["deliveries"], RESEND_PAGE, strict=False):
+                show(f"{counted(total['files'], 'file')} queued, {left:,} left")
+                value = client.call("POST", "/api/v1/transfers/resend", body | {"deliveries": page}, timeout_s=LIMIT_S)
+                total = {name: total[name] + value[name] for name in total}
+                left -= len(page)
+    finally:
+        for one in total["skipped"]:
+            click.echo(one_line("skipped transfer {transfer}: {reason}".format(**one)), err=True)
+        if left:
+            queued = counted(total["files"], "file")
+            click.echo(f"stopped with at least {queued} queued; continue with the command above", err=True)
+    say(output, total, f"{counted(total['files'], 'file')} queued; see raftmft event list")
 
 
 def _complete(client: Client, path: str, *, warns: bool = True, accepts_recent: bool = False, **query: Any) -> Any:

@@ -12,7 +12,8 @@ import hashlib
 import json
 from collections.abc import Collection
 
-from raftmft.core.command import RELEASE_0_6
+from raftmft.core.command import RELEASE_0_6, RELEASE_0_7
+from raftmft.core.rules.detached import is_resent
 from raftmft.core.rules.event import ALL_FILES, Event, StepRecord
 from raftmft.core.rules.file_lists import Spec, comparable_lines, has_private_results, options_of, work_of
 from raftmft.core.rules.store import NOTIFICATIONS, is_batched, kind_of
@@ -31,6 +32,11 @@ def first_changed_step(event: Event, old: Spec, new: Spec, level: int) -> int:
     while before[:step] != after[:step]:
         step -= 1
     return step
+
+
+def not_repeated(event: Event, level: int) -> str:
+    """Returns the answer of a step that its record shows as finished. A resend to one connection has such steps too."""
+    return "not repeated by this resend" if level >= RELEASE_0_7 and is_resent(event.facts) else NOT_REPEATED
 
 
 def has_result(action: Spec) -> bool:

@@ -144,7 +144,7 @@ class Attempt:
         while lists.leftover(event.id) == event.id:
             await self._services.epoch.value(EventFilesSweep(event.id))
         if self._is_skipped:
-            self.answer = retries.NOT_REPEATED
+            self.answer = retries.not_repeated(event, self._machine.settings.level)
             return
         if not self._redo and corrections.is_withheld(self._machine, event):
             await self._services.epoch.value(EventSkip(event.id, event.turn, self.input_step))

@@ -28,8 +28,8 @@ from raftmft.features.rules.model import Rule
 from raftmft.features.rules.placeholders import stored_placeholders
 from raftmft.features.rules.previews import RulePreviews
 from raftmft.features.rules.reachability import ActionChecks
-from raftmft.features.rules.reruns.resends import ResendApi
 from raftmft.features.rules.reruns.runs import RuleRuns
+from raftmft.features.rules.reruns.selections import SelectionResendApi
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.features.transfers.feature import TransfersFeature
@@ -170,7 +170,7 @@ class RulesFeature(Feature):
             ).operations(),
             *EventsApi(state, epoch, reuse, reader, self._transfers).operations(),
             *InspectionApi(state, epoch, reuse).operations(),
-            *ResendApi(state, epoch, self._transfers, node.presence).operations(),
+            *SelectionResendApi(state, epoch, self._transfers, node.presence).operations(),
             *RuleRuns(self._machine, epoch).operations(),
             *RulePreviews(state, epoch).operations(),
         ]

@@ -85,7 +85,7 @@ _SHOWN = Field(
     "only the steps of the files that match this glob, such as one entry of an archive",
     most=MAX_GLOB_CHARS,
 )
-_FILTERS = (
+FILTERS = (
     Field("user", "text", "only transfers of this user, also under former names, or through this user's links"),
     ANY_HOLDER,
     Field("visitor", "text", "only transfers through links by a visitor whose address or name contains this text"),
@@ -108,6 +108,16 @@ _FILTERS = (
     Field("before", "text", "the value of `next` in the previous response", most=64),
     limit_field("transfers", DEFAULT_LIMIT, MAX_LIMIT),
 )
+
+
+def query_of(given: dict[str, Any]) -> TransferQuery:
+    """Returns the query for the values of FILTERS. Raises BadRequest."""
+    query = {name: value for name, value in given.items() if value != ""}
+    if "before" in query and parse_id(query["before"]) is None:
+        raise BadRequest(f"before must be the id of a transfer, such as 1234, not '{clipped(query['before'])}'")
+    if "folder" in query:
+        query["folder"] = query["folder"].strip("/:")
+    return TransferQuery(**query)
 
 
 def no_such_transfer(transfer_id: str, removed: Removed) -> Rejected:
@@ -140,7 +150,7 @@ class TransfersApi:
                     "other_holders": bool,
                     **COMPLETENESS,
                 },
-                query=_FILTERS,
+                query=FILTERS,
                 managers=True,
             ),
             ApiOperation(
@@ -156,13 +166,9 @@ class TransfersApi:
         ]
 
     async def _list(self, call: Call) -> Any:
-        query = {name: value for name, value in call.query.items() if value != ""}
-        if "before" in query and parse_id(query["before"]) is None:
-            raise BadRequest(f"before must be the id of a transfer, such as 1234, not '{clipped(query['before'])}'")
-        if "folder" in query:
-            query["folder"] = query["folder"].strip("/:")
-        await self._transfers.check_names(TransferQuery(**query), call.actor)
-        page = await self._transfers.page(TransferQuery(**query), call.actor)
+        query = query_of(call.query)
+        await self._transfers.check_names(query, call.actor)
+        page = await self._transfers.page(query, call.actor)
         members = self._machine.members.names()
         rows = [{**_row(transfer, members), "matched": list(transfer.matched)} for transfer in page.transfers]
         return {
@@ -170,7 +176,7 @@ class TransfersApi:
             "next": page.next,
             "other_holders": page.hides_holders,
             **shown_completeness(page.completeness),
-            **removal(self._machine.audit.removed, query),
+            **removal(self._machine.audit.removed, call.query),
         }
 
     async def _show(self, call: Call) -> Any:

@@ -6,8 +6,8 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.outcome import Code
 from raftmft.core.rules.reruns.runs import MAX_RUNS
-from raftmft.features.rules.reruns.resends import ResendApi
 from raftmft.features.rules.reruns.runs import RuleRuns
+from raftmft.features.rules.reruns.selections import SelectionResendApi
 from raftmft.node.chunks.presence import ContentLost
 from raftmft.node.runtime.errors import value_of
 from raftmft.node.runtime.state import ReplicatedState
@@ -31,7 +31,7 @@ class Node(Indexed):
         super().__init__(file)
         self.api = Client(
             [
-                *ResendApi(ReplicatedState(self.machine), self, self, self).operations(),
+                *SelectionResendApi(ReplicatedState(self.machine), self, self, self).operations(),
                 *RuleRuns(self.machine, self).operations(),
             ]
         )
@@ -44,6 +44,9 @@ class Node(Indexed):
 
     async def read(self, work):
         return work(self.indexed())
+
+    async def check_names(self, query, actor):
+        pass
 
     async def require(self, content, what):
         if self.is_lost:
@@ -209,3 +212,75 @@ async def test_a_resend_does_not_silently_undo_an_administrators_removal(w):
     upload, download = (f"/api/v1/transfers/{one.id}/resend" for one in w.transfers())
     assert "eve has removed" in str(await w.api.refused("POST", download, {}))
     assert "from /:g/a by eve" in (await w.api.do("POST", upload, {}))["warnings"][0]
+
+
+@pytest.fixture
+def node(w):
+    """The rule r has copied the files c, a and b."""
+    w.rule(actions=COPY, folders=["f"])
+    for event, name in enumerate("cab", 1):
+        w.send(f"/f/{name}", event)
+        w.attempt(event)
+    w.ok(c.Logout(w.ann))
+    w.ann = w.login("ann")
+    return w
+
+
+async def preview_all(node, **query):
+    return await node.api.get("/api/v1/impact/transfer-resend-all", **query)
+
+
+def request_for(preview, start=0, end=None):
+    body = {"deliveries": preview["deliveries"][start:end], "run": preview["run"], "previewed": preview["previewed"]}
+    return "POST", "/api/v1/transfers/resend", body
+
+
+def resent(node):
+    return [event for event in node.machine.events.page()[::-1] if "request" in event.facts]
+
+
+async def test_a_resend_by_filter_queues_the_previewed_files_in_order_in_one_entry(node):
+    preview = await preview_all(node, user="ann")
+    node.send("/f/later")
+    before = node.index
+    assert await node.api.do(*request_for(preview)) == {"files": 3, "skipped": []}
+    assert node.index == before + 1
+    assert [(event.facts["name"], event.blocked) for event in resent(node)] == [("c", 0), ("a", 1), ("b", 1)]
+    assert [event.facts["request"].split()[3] for event in resent(node)] == [one.id for one in node.transfers()[:3]]
+
+
+async def test_an_interrupted_resend_continues_without_duplicates(node):
+    first = await preview_all(node, user="ann")
+    await node.api.do(*request_for(first, 0, 1))
+    node.attempt(4)
+    node.send("/f/later")
+    node.attempt(5)
+    second = await preview_all(node, user="ann", resume=first["run"])
+    assert second["deliveries"] == first["deliveries"][1:]
+    assert (await node.api.do(*request_for(first)))["files"] == 2
+    assert await node.api.do(*request_for(second)) == {"files": 0, "skipped": []}
+    assert [event.facts["name"] for event in resent(node)] == ["c", "a", "b"]
+
+
+async def test_a_preview_counts_what_cannot_be_resent_by_reason(node):
+    for name in "ca":
+        node.ok(c.Remove(node.ann, path(f"/f/{name}")))
+    node.send("/f/waiting")
+    preview = await preview_all(node, folder="f")
+    assert len(preview["deliveries"]) == 1
+    assert [text.partition(",")[0] for text in preview["warnings"]] == [
+        "2 transfers cannot be resent",
+        "1 transfer cannot be resent",
+    ]
+
+
+async def test_a_rule_that_was_changed_after_the_preview_does_not_run(node):
+    preview = await preview_all(node, user="ann")
+    node.rule(actions=[{"line": "copy to=/:g/other/", "sealed": ""}], folders=["f"])
+    assert "changed after the preview" in str(await node.api.refused(*request_for(preview)))
+    assert resent(node) == []
+
+
+@pytest.mark.parametrize("query", ["", "kind=upload&result=ok&any_holder=true", "user=", "kind=download&user=ann"])
+async def test_a_resend_needs_a_filter_for_uploads(node, query):
+    assert (await node.api.refused("GET", f"/api/v1/impact/transfer-resend-all?{query}"))[0] == 400

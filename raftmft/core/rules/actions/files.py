@@ -159,7 +159,8 @@ class FileActions:
             self._events.files.append(event._replace(file=0), event.step + 1)
         elif command.verb == "write" and event.is_repetition and command.exists != INTERMEDIATE:
             self._continue_without_target(event, command)
-            self._attempts.record(event, "", ActionResult(SUCCEEDED, retries.NOT_REPEATED))
+            answer = retries.not_repeated(event, self._namespace.profiles.catalog.level)
+            self._attempts.record(event, "", ActionResult(SUCCEEDED, answer))
             return self._events.step(event.id, event.turn, result=command.result)
         elif newer := self._newer(event, command):
             if not self._skip(event, command, newer):

@@ -171,7 +171,7 @@ class BatchStore:
         )
         self.rows(
             "UPDATE events SET destination = ? WHERE id = ?",
-            events.destinations.target(version, event.step).name,
+            events.destinations.target(version, event.routed_step).name,
             batch.event,
         )
         events.order.update(started := self.event_of(batch))

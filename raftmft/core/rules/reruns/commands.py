@@ -56,6 +56,8 @@ class TransferResend(Command):
     """Queues some of the files of a resend, after which `left` remain. Value: {"run": int} for the next command.
 
     For a rule with batches, `batch` has the facts of the batch itself. With `force`, everything arrives now.
+    From level 16, `transfer` may list each file's transfer, with commas, and may end with " to CONNECTION". Then the
+    rule delivers only to that connection.
     """
 
     transfer: str

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from typing import Any
 
@@ -15,13 +16,17 @@ from raftmft.core.manifest import EMPTY
 from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
 from raftmft.core.retention.trash import TrashStore
-from raftmft.core.rules import detached
+from raftmft.core.rules import detached, retries
 from raftmft.core.rules.batches.store import CLOSED, MARKER_POSITION, OPEN, BatchStore
+from raftmft.core.rules.destinations.names import CONNECTION
+from raftmft.core.rules.destinations.store import target_of_action
 from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, ORIGINAL_TIME, REQUEST, StoredVersion
+from raftmft.core.rules.event import ALL_FILES, Event
 from raftmft.core.rules.file_lists import MARKER
 from raftmft.core.rules.registry import Facts, StoredRule, is_marker, with_sent_names
 from raftmft.core.rules.reruns.commands import DownloadResend, ResentFile, TransferResend
 from raftmft.core.rules.reruns.runs import UNFINISHED, Runs, trigger_of, unfinished_events
+from raftmft.core.rules.store import kind_of
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
@@ -37,6 +42,20 @@ def unfinished(description: str) -> Refuse:
     return Refuse(Code.CONFLICT, f"{description}; see raftmft event show, and resend after it is done or dropped")
 
 
+def steps_for(rule: StoredRule, connection: str) -> set[int]:
+    """Returns the steps that run to deliver to one connection, or none if the rule does not push to it.
+
+    They are its pushes, the moves that name its file, and the deletions. Conversions run too, but publish nothing.
+    """
+    actions = list(enumerate(rule.spec["actions"]))
+    pushes = {step for step, action in actions if target_of_action(action).name == CONNECTION + connection}
+    return pushes and pushes | {
+        step
+        for step, action in actions
+        if kind_of(action) == "delete" or (kind_of(action) in ("move", "rename") and step < max(pushes))
+    }
+
+
 class Resends:
     """Applies TransferResend and DownloadResend."""
 
@@ -44,6 +63,7 @@ class Resends:
         self, context: Context, fs: FsDomain, rules: RulesDomain, runs: Runs, trash: TrashStore, batches: BatchStore
     ) -> None:
         self._state = context.state
+        self._settings = context.settings
         self._audit = context.audit
         self._fs = fs
         self._runs = runs
@@ -108,24 +128,46 @@ class Resends:
             raise Refuse(Code.CONFLICT, f"the rule {rule.name} was changed meanwhile; try again")
         if self._runs.space(rule) < (not command.run if command.batch else len(command.files) + command.left):
             raise Refuse(Code.LIMIT, f"the queue of rule {rule.name} is full; wait, or raise rules.max_queue")
-        for file in command.files:
+        listed, _, connection = command.transfer.partition(" to ")
+        transfers = listed.split(",") if "," in listed else [listed] * len(command.files)
+        for file, transfer in zip(command.files, transfers, strict=True):
             position = self.stored(file).position
             if not command.run and (other := unfinished_events(self._state.db, position).get(rule.name)):
                 raise unfinished(other)
-            self._record(command.actor, file, Resent(command.transfer, rule.name, command.force, file.key))
+            self._record(command.actor, file, Resent(transfer, rule.name, command.force, file.key))
         if command.force:
             self._events.set_mark(rule.name, FORCED, index)
         common = {
-            REQUEST: f"resend of transfer {command.transfer} by {command.actor}",
+            REQUEST: f"resend of transfer {listed} by {command.actor}",
             "sequence": index,
             **({"arrival": index} if command.force else {}),
         }
         files = [self.facts(file) | common for file in command.files]
         if command.batch:
-            return {"run": self._add_to_batch(rule, command, self.facts(command.batch) | common, files)}
-        for facts in files:
-            self._events.add(rule, trigger_of(rule), facts | {"session": command.run or index}, DETACHED)
+            event = self._add_to_batch(rule, command, self.facts(command.batch) | common, files)
+            if connection and not command.run:
+                self._limit(event, rule, connection)
+            return {"run": event}
+        for facts, transfer in zip(files, transfers, strict=True):
+            own = {"session": command.run or index, REQUEST: f"resend of transfer {transfer} by {command.actor}"}
+            self._events.add(rule, trigger_of(rule), facts | own, DETACHED)
+            if connection and rule.name not in facts.get("chain", ()):
+                self._events.route(self._limit(self._settings.get("last_event", 0), rule, connection))
         return {"run": command.run or index}
+
+    def _limit(self, number: int, rule: StoredRule, connection: str) -> Event:
+        """Marks the steps of a new event that a connection does not need as finished, so that they are not repeated."""
+        event = self._events.get(number)
+        assert event is not None, "the queue had space for it"
+        needed = steps_for(rule, connection)
+        records = [
+            record if step in needed else record._replace(files=ALL_FILES)
+            for step, record in enumerate(retries.records_now(event, rule.spec))
+        ]
+        event = event._replace(records=json.dumps(records))
+        self._state.db.execute("UPDATE events SET records = ? WHERE id = ?", (event.records, number))
+        self._events.states.changed(event, event.state)
+        return event
 
     def _add_to_batch(self, rule: StoredRule, command: TransferResend, own: Facts, files: Sequence[Facts]) -> int:
         """The batch has no directory, so no upload joins it. It has a gap until its last file is added."""

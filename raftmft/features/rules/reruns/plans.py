@@ -14,8 +14,9 @@ from raftmft.core.retention.trash import recall_of
 from raftmft.core.rules.detached import stored
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.reruns.commands import ResentFile
-from raftmft.core.rules.reruns.resends import unfinished
+from raftmft.core.rules.reruns.resends import steps_for, unfinished
 from raftmft.core.rules.reruns.runs import event_text, is_marker, trigger_of, unfinished_events
+from raftmft.core.rules.retries import has_result
 from raftmft.core.rules.store import StoredRule, is_batched, kind_of
 from raftmft.core.state import Refuse
 from raftmft.features.transfers.indexing.batches import BatchMembers
@@ -36,7 +37,8 @@ class ResendPlan:
     """A resend. A download has no `rule`. `handled_at` is the Raft index at which the rule first got the file, or 0.
 
     `followers` are the rules that came after it, and `corrections` the later uploads to the files' locations. With
-    `has_old_correction`, one of these is from before deliveries were recorded.
+    `has_old_correction`, one of these is from before deliveries were recorded. With a `connection`, the rule delivers
+    only to that.
     """
 
     transfer: Transfer
@@ -47,7 +49,14 @@ class ResendPlan:
     followers: list[StoredRule] = field(default_factory=list)
     corrections: list[Transfer] = field(default_factory=list)
     has_old_correction: bool = False
+    is_recalled: bool = False
+    connection: str = ""
     impact: Impact = field(default_factory=Impact)
+
+    @property
+    def rule_name(self) -> str:
+        """The name of the rule, or ""."""
+        return self.rule.name if self.rule else ""
 
 
 class Planner:
@@ -62,9 +71,10 @@ class Planner:
         self._rules = RuleRegistry(state, settings, view.fs.namespace.profiles, audit).all
         self._plan = ResendPlan(transfer_at(db, no))
 
-    def plan(self, name: str) -> ResendPlan:
+    def plan(self, name: str, connection: str = "") -> ResendPlan:
         """Returns the plan for a rule or, without a name, for the one that has handled the file."""
         plan = self._plan
+        plan.connection = connection
         transfer = self._plan.transfer
         if transfer.result != OK:
             state = f"has failed ({transfer.reason})" if transfer.reason else f"is {transfer.result}"
@@ -73,7 +83,7 @@ class Planner:
                 f"transfer {transfer.id} {state}, and only a completed transfer can be sent "
                 f"again; see raftmft transfer show {transfer.id}",
             )
-        if transfer.kind == DOWNLOAD and name:
+        if transfer.kind == DOWNLOAD and (name or connection):
             raise Refuse(Code.INVALID, f"transfer {transfer.id} is a download; omit the rule, or give the upload's ID")
         if transfer.kind == DOWNLOAD:
             self._plan_download(transfer)
@@ -93,6 +103,8 @@ class Planner:
             if other in self._rules and any(name in stay.chain for _, stay in events)
         ]
         self._check_finished(lineage, {name, *(one.name for one in plan.followers if not is_batched(one.spec))})
+        if connection:
+            self._check_connection(rule)
         events = lineage.handled.get(name, [])
         plan.handled_at = events[0][1].raft_index if events else 0
         if is_batched(rule.spec):
@@ -125,6 +137,10 @@ class Planner:
             if (name not in self._rules or trigger_of(self._rules[name]))
             and (not events[0][1].chain or self._batches.of(events[0][0], 1))
         ]
+        if connection := self._plan.connection:
+            names = [
+                name for name in lineage.handled if name in self._rules and steps_for(self._rules[name], connection)
+            ]
         # A removed rule may have pushed.
         pushing = [
             name
@@ -149,9 +165,25 @@ class Planner:
         ).fetchone()
         raise Refuse(
             Code.CONFLICT,
-            "no rule has handled this upload; choose one with --rule"
+            f"no rule {connection and f'that pushes to {connection} '}has handled this upload; choose one with --rule"
             + (f", or put the file back by resending its download, transfer {id_text(*row)}" if row else ""),
         )
+
+    def _check_connection(self, rule: StoredRule) -> None:
+        """Makes sure that only the plan's connection gets the file, and that this hides no other one's failure."""
+        plan = self._plan
+        if not (steps := steps_for(rule, plan.connection)):
+            raise Refuse(Code.CONFLICT, f"rule {rule.name} does not push to {plan.connection}; choose another rule")
+        may_publish = any(
+            has_result(action) or (step in steps and kind_of(action) in ("move", "rename"))
+            for step, action in enumerate(rule.spec["actions"])
+        )
+        if plan.followers and may_publish:
+            raise Refuse(Code.CONFLICT, f"rule {plan.followers[0].name} may deliver it again too; omit --connection")
+        plan.followers = []
+        for one in plan.transfer.deliveries:
+            if one.rule == rule.name and (others := set(one.pending) - {plan.connection}):
+                raise Refuse(Code.CONFLICT, f"it has not reached {some_of(others)} either; omit --connection")
 
     def _check_finished(self, lineage: Lineage, rules: set[str] | None) -> None:
         """The index knows only the events that have had an attempt, so the others are found by their content."""
@@ -197,7 +229,7 @@ class Planner:
                 )
 
     def _warn_of_recalls(self, upload: int) -> None:
-        self._plan.impact.warnings += [
+        warnings = [
             f"This file was removed from {location} by {actor} at {iso(time_ms)}{reason or ''}. Check that it does "
             "not reach the wrong partner again."
             for location, actor, time_ms, reason in self._db.execute(
@@ -206,6 +238,8 @@ class Planner:
                 (upload,),
             )
         ]
+        self._plan.impact.warnings += warnings
+        self._plan.is_recalled |= bool(warnings)
 
     def _plan_batch(self, rule: StoredRule, events: list[int]) -> None:
         plan, closed = (

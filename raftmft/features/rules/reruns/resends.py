@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import suppress
+from itertools import batched
 from typing import Any
 
 from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.command import RELEASE_0_7
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.targets import OVERWRITE
 from raftmft.core.rules.registry import StoredRule
 from raftmft.core.rules.reruns.commands import DownloadResend, TransferResend
-from raftmft.core.rules.reruns.resends import FORCED
+from raftmft.core.rules.reruns.resends import FORCED, steps_for
 from raftmft.core.rules.reruns.runs import MAX_FILES
+from raftmft.core.rules.retries import has_result
 from raftmft.core.rules.store import is_batched
 from raftmft.core.state import Refuse
 from raftmft.features.connections.endpoints import for_action
@@ -36,9 +39,11 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
+FORCE = Field("force", "flag", "send the file as the newest version, even if a correction has followed")
 _OPTIONS = (
     Field("rule", "text", "the rule to run; needed if several have handled the file", most=256),
-    Field("force", "flag", "send the file as the newest version, even if a correction has followed"),
+    Field("connection", "text", "deliver only to this connection, and omit the rule's other deliveries"),
+    FORCE,
 )
 
 
@@ -85,27 +90,10 @@ class ResendApi(Previews):
             raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
         rule = plan.rule
         files = plan.files
-        run = 0
         if rule is None:
             await self._epoch.value(DownloadResend(plan.transfer.id, files[0], call.actor))
         else:
-            for start in range(0, len(files), MAX_FILES):
-                page = tuple(files[start : start + MAX_FILES])
-                run = (
-                    await self._epoch.value(
-                        TransferResend(
-                            plan.transfer.id,
-                            rule.name,
-                            rule.version,
-                            page,
-                            plan.batch,
-                            call.body.get("force", False),
-                            run,
-                            len(files) - start - len(page),
-                            call.actor,
-                        )
-                    )
-                )["run"]
+            await self._queue([plan], call.body.get("force", False), call.actor)
         return {
             "rule": rule and rule.name,
             "path": (plan.batch or files[0]).location,
@@ -113,18 +101,47 @@ class ResendApi(Previews):
             "warnings": plan.impact.warnings,
         }
 
-    async def _plan(self, transfer: str, rule: str = "", force: bool = False) -> ResendPlan:
+    async def _queue(self, plans: list[ResendPlan], force: bool, actor: str, run: int = 0) -> None:
+        """Queues the files of one batch, or of plans with the same rule and connection. Raises RaftmftError."""
+        first = plans[0]
+        rule = first.rule
+        assert rule is not None
+        files = [(plan.transfer.id, file) for plan in plans for file in plan.files]
+        left = len(files)
+        for page in batched(files, MAX_FILES, strict=False):
+            left -= len(page)
+            transfers, resent = zip(*page, strict=True)
+            listed = ",".join(transfers) if len(plans) > 1 else first.transfer.id
+            listed += first.connection and f" to {first.connection}"
+            command = TransferResend(listed, rule.name, rule.version, resent, first.batch, force, run, left, actor)
+            run = (await self._epoch.value(command))["run"]
+
+    def _require_level(self) -> None:
+        """Older members would apply a list of transfers, or a connection, differently."""
+        if self._machine.settings.level < RELEASE_0_7:
+            raise Rejected(Code.CONFLICT, "resending by filter or to one connection needs all members to be upgraded")
+
+    async def _plan(self, transfer: str, rule: str = "", force: bool = False, connection: str = "") -> ResendPlan:
         def make(db: sqlite3.Connection) -> ResendPlan | Refuse | None:
             with open_view(machine.path) as view:
                 try:
-                    return None if (no := key_of(db, transfer)) is None else Planner(db, view, no).plan(composed(rule))
+                    no = key_of(db, transfer)
+                    return None if no is None else Planner(db, view, no).plan(composed(rule), composed(connection))
                 except Refuse as refusal:  # it counts only if the index was complete
                     return refusal
 
         machine = self._machine
         await self._epoch.barrier()
+        if connection:
+            self._require_level()
         if not isinstance(plan := await self._transfers.read(make), ResendPlan):
             raise plan or no_such_transfer(transfer, machine.audit.removed)
+        await self._check(plan, force)
+        return plan
+
+    async def _check(self, plan: ResendPlan, force: bool) -> None:
+        """Checks a plan against the current state, and describes it. Raises Refuse or ContentLost."""
+        machine = self._machine
         if plan.rule is None:
             machine.resends.check_free(location := plan.files[0].location)
             plan.impact.lines.append(f"Puts the file back at {location}. No rule runs until it is downloaded.")
@@ -144,7 +161,6 @@ class ResendApi(Previews):
                     "the rule, or choose another with --rule",
                 )
             await self._presence.require(machine.resends.stored(file).content, file.location)
-        return plan
 
     def _describe(self, plan: ResendPlan, rule: StoredRule) -> None:
         machine = self._machine
@@ -159,6 +175,10 @@ class ResendApi(Previews):
         tree = "/" + first.location.split("/")[1] + "/"
         private = specs.private_steps(rule.spec)
         for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
+            if plan.connection and step - 1 not in steps_for(rule, plan.connection):
+                effect = "publishes nothing" if has_result(rule.spec["actions"][step - 1]) else "is not repeated"
+                lines.append(f"Action {step}: {name} {effect}")
+                continue
             target = ""
             with suppress(Failed):
                 target = "" if step in private else kind.destination(for_action(options, machine), facts)
