@@ -101,3 +101,35 @@ def test_a_home_is_restored_and_unrestorable_files_are_reported(lone: Cluster, t
     assert started["target"] == f"file restore /demo as of {done['as_of']} from versions and trash: started"
     assert ended["user"] == "local administrator" and ": finished, create=4, replace=1" in ended["target"]
     assert b"add --as-of TIME" in lone.run("file", "restore", "/demo/twice", "--all").stderr
+
+
+def test_the_waiting_events_of_an_attack_do_not_reach_a_mirror_after_the_restore(lone: Cluster, tmp_path: Path) -> None:
+    def upload(content: bytes, *names: str) -> None:
+        (tmp_path / "data").write_bytes(content)
+        lone.sftp(lone.names[0], "".join(f"put {tmp_path / 'data'} {name}\n" for name in names))
+
+    def events(*options: str) -> list[dict[str, Any]]:
+        return json.loads(lone.run("event", "list", *options, "-o", "json").stdout)
+
+    lone.run("retention", "set", "/demo", "--versions", "3", "--trash", "1d")
+    lone.run("folder", "add", "mirror")
+    lone.run("folder", "add", "gate")
+    # The second upload of `first` finds its name taken in `gate`, and blocks the sender's later events.
+    actions = ("--do", "copy to=/:gate/", "--do", "copy to=/:mirror/ exists=overwrite")
+    lone.run("rule", "add", "mirror", "--on", "upload", "--user", "demo", "--path", "/demo", *actions)
+    upload(b"good", "first", "second")
+    wait_for("the mirror", lambda: [event["state"] for event in events()] == ["done", "done"])
+    then = datetime.now(UTC)
+    wait_for("a later millisecond", lambda: datetime.now(UTC) > then + timedelta(milliseconds=2))
+    upload(b"encrypted", "first", "second")
+
+    lone.run("rule", "set", "mirror", "--disabled")
+    restored = lone.run("file", "restore", "/demo", "--all", "--as-of", then.isoformat())
+    assert b"holds 2 unfinished events" in restored.stdout + restored.stderr
+    lone.run("rule", "set", "mirror", "--enabled", *actions[2:])
+    upload(b"new", "third")
+    wait_for("the next delivery", lambda: events()[0]["state"] == "done")
+    listed = json.loads(lone.run("file", "list", "/:mirror", "-o", "json").stdout)
+    assert [file["size"] for file in listed] == [4, 4, 3]
+    assert lone.run("event", "list", "--held").stdout.count(b" held ") == 2
+    assert b"2 events dropped" in lone.run("event", "drop", "--rule", "mirror", "--held").stdout

@@ -604,3 +604,33 @@ async def test_a_single_push_that_times_out_is_reported_within_two_minutes(w, au
     w.arrive(1)
     await trio.sleep(100)
     assert w.problems() == ["retrying-events"]
+
+
+@pytest.mark.parametrize("obstacle", ["paused", "down", "refusing"])
+async def test_a_corrected_rule_takes_its_events_from_the_former_destination(w, autojump_clock, obstacle):
+    async def refuses_files(_, job):
+        job.connected()
+        raise Failed("permission denied")
+
+    if obstacle == "paused":
+        w.ok(c.ConnectionPause("bank", True))
+    pushes = is_unreachable if obstacle == "down" else refuses_files
+    w.behave = lambda options, job: (works if options.get("url") else pushes)(options, job)
+    await w.rule(PUSH)
+    w.arrive(300)
+    await trio.sleep(5)
+    await w.rule(HOOK, parallel=32)
+    await trio.sleep(30)
+    assert w.count("done") == 300
+
+
+async def test_a_disabled_rule_holds_its_events_until_it_is_enabled(w, autojump_clock):
+    await w.rule(PUSH)
+    w.arrive(3)
+    await w.rule(PUSH, enabled=False)
+    await trio.sleep(60)
+    assert not w.tried
+    assert w.machine.outages.cause(w.machine.events.get(1), w.now_ms) == "waits for rule r, which is disabled"
+    await w.rule(PUSH)
+    await trio.sleep(10)
+    assert w.count("done") == 3
