@@ -1,8 +1,11 @@
 """A receipt and a report are downloaded from the panel, and the receipt verifies against the uploaded file."""
 
+from pathlib import Path
+
 from playwright.sync_api import expect
 
 from tests.support.browser.steps import ONE_NODE, row, visit
+from tests.support.cluster.harness import wait_for
 
 
 def downloaded(page, button, folder):
@@ -36,3 +39,30 @@ def test_the_receipt_and_the_report_of_a_real_upload_are_downloaded(page, cluste
     assert downloaded(page, "Download CSV", tmp_path).name == f"transfers-month-{day[:7]}-01-demo.csv"
     printed = cluster.run("transfer", "report", "--period", "month", "--date", day[:7], "--format", "csv")
     assert b",1,1280000," in printed.stdout
+
+
+@ONE_NODE
+def test_the_receipt_and_the_report_of_a_push_are_downloaded(page, cluster, tmp_path):
+    server, key = cluster.node("n1")["sftp"], cluster.about["users"][0]["key"]
+    cluster.run("config", "set", "rules.allowed_hosts", server)
+    cluster.run(
+        "connection",
+        "add",
+        "bank",
+        f"sftp://demo@{server}",
+        "--key-file",
+        key,
+        "--host-key",
+        Path(cluster.about["known_hosts"]).read_text(),
+    )
+    cluster.run("rule", "add", "to-bank", "--on", "upload", "--path", "out", "--do", "push connection=bank to=bank/")
+    cluster.sftp("n1", f"mkdir out\nput {__file__} out/pay.csv\n")
+    wait_for("the push", lambda: cluster.audit("--kind", "push"))
+    visit(page, "transfers?name=/out/pay.csv")
+    row(page, "pay.csv").get_by_role("link").first.click()
+    assert "Push receipt" in downloaded(page, "Receipt for bank", tmp_path).read_text()
+
+    day = page.locator("main time").first.get_attribute("datetime")[:10]
+    visit(page, f"reports?connection=bank&period=month&zone=UTC&date={day}")
+    expect(row(page, "bank/pay.csv")).to_contain_text("pushed")
+    assert 'bank/pay.csv","pushed"' in downloaded(page, "Download CSV", tmp_path).read_text()

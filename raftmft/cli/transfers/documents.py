@@ -23,8 +23,9 @@ _file_option = click.option(
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft transfer receipt 1042 --file receipt.html")
 @click.argument("transfer_id", metavar="ID")
+@click.option("--connection", metavar="NAME", help="Prove the file's last push to this connection instead.")
 @_file_option
-def receipt(client: Client, output: str, transfer_id: str, target: str | None) -> None:
+def receipt(client: Client, output: str, transfer_id: str, connection: str | None, target: str | None) -> None:
     """Write a signed receipt for a transfer.
 
     ID is a successful upload or download from 'raftmft transfer list'. The receipt is an HTML page that a partner can
@@ -32,7 +33,9 @@ def receipt(client: Client, output: str, transfer_id: str, target: str | None) -
     scripts or external resources, and shows the fingerprint of the audit key.
     """
     with progress("signing the receipt"):
-        issued = client.call("GET", f"/api/v1/transfers/{quote(transfer_id, safe='')}/receipt", timeout_s=READ_LIMIT_S)
+        issued = client.get(
+            f"/api/v1/transfers/{quote(transfer_id, safe='')}/receipt", READ_LIMIT_S, connection=connection
+        )
     _write(target, json.dumps(issued["receipt"]) + "\n" if output == "json" else issued["html"])
     if target is not None:
         transfer = issued["receipt"]["transfer"]
@@ -77,6 +80,7 @@ def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -
         f"the receipt is genuine: {checkpoint['cluster']} signed it at {checkpoint['time']}",
         f"{who} {transfer['kind']}ed {transfer['path']} ({size}) at {transfer['time']}",
         *pulled,
+        *(["connection {connection}: {confirmation}".format(**push)] if (push := transfer.get("pushed_to")) else []),
         f"{transfer['algorithm']} digest: {transfer['digest'] or 'not recorded'}",
         *["your file has this size and digest"] * (content is not None),
     ]
@@ -92,6 +96,9 @@ def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -
 )
 @click.option("--user", metavar="NAME", help="Report on this partner.")
 @click.option("--group", metavar="NAME", help="Report on each user of this group.")
+@click.option(
+    "--connection", metavar="NAME", help="List the files pushed to this connection, and the undelivered ones."
+)
 @click.option(
     "--period",
     type=click.Choice(["day", "week", "month"]),
@@ -151,7 +158,7 @@ def report(client: Client, output: str, form: str | None, target: str | None, **
         }
         _write(target, formatters[form](value))
     if target is not None:
-        count = len(value["partners"])
+        count = len(value["partners"]) + bool(query["connection"])
         say(output, {"file": target, "partners": count}, f"the report on {counted(count, 'partner')} is in {target}")
 
 
@@ -159,6 +166,9 @@ def _print_report(value: dict[str, Any]) -> None:
     from raftmft.features.transfers.reports import formats
 
     click.echo(f"{formats.title_of(value)} ({value['zone']})" + ", so far" * (not value["complete"]))
+    if value.get("connection"):
+        print_table(formats.FILE_COLUMNS, formats.file_rows(value))
+        return
     print_table(
         ("user", "uploads", "uploaded", "downloads", "downloaded", "pending", "misses", "failures"),
         [

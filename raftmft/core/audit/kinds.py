@@ -43,6 +43,8 @@ IMPORT = "import"
 """An entry that an administrator has imported. It is no transfer, and no rule or expectation sees it."""
 AS2 = "as2"
 """A change of an AS2 message; see as2/messages.py."""
+PUSH = "push"
+"""From level 16, follows the `action` record of a push to a connection. It names no sender or rule, for receipts."""
 FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
 KINDS = (
     "login",
@@ -75,6 +77,7 @@ KINDS = (
     PULL,
     IMPORT,
     AS2,
+    PUSH,
 )
 
 ENDED_BY_SERVER = "ended by server"

@@ -4,10 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from raftmft.core.audit.kinds import ACTION, DROPPED, GAVE_UP, ON_FAILURE, RETRYING, SUCCEEDED, ActionResult, ActionStep
+from raftmft.core.audit.kinds import (
+    ACTION,
+    DROPPED,
+    GAVE_UP,
+    ON_FAILURE,
+    PUSH,
+    RETRYING,
+    SUCCEEDED,
+    ActionResult,
+    ActionStep,
+)
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import EXPECTED_FILES, Handlers
+from raftmft.core.command import EXPECTED_FILES, RELEASE_0_7, Handlers
 from raftmft.core.rules.commands import EventAttempt, EventRetry
+from raftmft.core.rules.destinations.names import CONNECTION
 from raftmft.core.rules.events import DONE, Event, Events
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.settings import ClusterSettings
@@ -50,14 +61,19 @@ class EventAttempts:
             event.attempts + 1,
             clipped(ON_FAILURE * (event.version < 0) + (action or kind), MAX_ACTION_CHARS),
         )
+        outcome = ActionResult(result.state, clipped(result.answer, MAX_ANSWER_CHARS)).text
         self._audit.record(
             ACTION,
             user=f"rule:{event.rule}",
             path=event.facts["file"] or None,
             target=step.text,
             member=event.member,
-            outcome=ActionResult(result.state, clipped(result.answer, MAX_ANSWER_CHARS)).text,
+            outcome=outcome,
         )
+        has_pushed = kind == PUSH and result.state == SUCCEEDED and f" ({CONNECTION}" in action
+        if has_pushed and self._settings.level >= RELEASE_0_7:
+            digest = event.facts["digest"] or None
+            self._audit.record(PUSH, target=step.action, size=event.size, digest=digest, outcome=outcome)
 
     def _retried(self, event: Event, command: EventRetry, state: str) -> None:
         if self._settings.level < EXPECTED_FILES:

@@ -109,6 +109,7 @@ _TABLES = (
     # features/transfers/indexing/batches.py
     """CREATE TABLE closings (
         event INTEGER PRIMARY KEY, location TEXT, files INTEGER, idx INTEGER, time INTEGER)""",
+    "CREATE TABLE removed_connections (name TEXT PRIMARY KEY, idx INTEGER) WITHOUT ROWID",
     # features/transfers/indexing/misses.py
     """CREATE TABLE misses (
         id INTEGER PRIMARY KEY, idx INTEGER, user TEXT, deadline_ms INTEGER, file TEXT, names TEXT, state TEXT,

@@ -37,6 +37,7 @@ _TABLES = (
     ),
     _Table("moves", "source, idx", "idx <= :index"),
     _Table("additions", "user", "idx <= :index"),
+    _Table("removed_connections", "name", "idx <= :index"),
     _Table("misses", "id", "idx <= :index", True),
     _Table("archived", "session, path", "idx <= :index"),
     _Table("shares", "location, idx", "idx <= :index"),

@@ -14,8 +14,11 @@ export const EVENT_ACTIONS = {
   eventRetryAll: operator("POST /events/retry", "event retry", { fields: ofRule, impact: "event-retry?rule&waiting" }),
   eventDropAll: admin("POST /events/drop", "event drop", { fields: ofRule, impact: "event-drop?rule&waiting" }),
   transferResend: operator("POST /transfers/{id}/resend", "transfer resend {id}", {
-    fields: [field("rule", "--rule {}", picker("rules")), field("as_newest", "--force", { ...flag, sentAs: "force" })],
-    impact: "transfer-resend?id&rule&force={as_newest}",
+    fields: [
+      field("rule", "--rule {}", picker("rules")), field("connection", "--connection {}", picker("connections")),
+      field("as_newest", "--force", { ...flag, sentAs: "force" }),
+    ],
+    impact: "transfer-resend?id&rule&connection&force={as_newest}",
   }),
   downloadResend: operator("POST /transfers/{id}/resend", "transfer resend {id}", { impact: "transfer-resend?id" }),
   inspectionRelease: admin("POST /inspections/release", "inspection release", { fields: [id] }),

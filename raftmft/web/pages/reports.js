@@ -34,13 +34,17 @@ export function Download({ label, type, load }) {
   return html`<button type="button" aria-busy=${isBusy ? true : null} onClick=${save}>${label}</button>${errorNotice(error)}`;
 }
 
-/** Puts the button into the page's header. Only a successful transfer has a receipt. */
-export const receiptButton = ({ id, result }, ...others) => result === "ok" && pageActions(...others, html`
-  <${Download} key=${id} label=${T.reports.receipt} type=${TYPES.html} load=${async () => {
-    const { filename, html: content } = await ask("GET", `/transfers/${encodeURIComponent(id)}/receipt`,
-      { signal: AbortSignal.timeout(RECEIPT_LIMIT_MS) });
-    return { filename, content };
-  }} />`);
+const receiptDownload = (id, connection) => html`
+  <${Download} key="${id} ${connection}" label=${connection ? T.reports.pushReceipt(connection) : T.reports.receipt}
+    type=${TYPES.html} load=${async () => {
+      const { filename, html: content } = await ask("GET", `/transfers/${encodeURIComponent(id)}/receipt`,
+        { query: { connection }, signal: AbortSignal.timeout(RECEIPT_LIMIT_MS) });
+      return { filename, content };
+    }} />`;
+
+/** Puts the buttons into the page's header. Only a successful transfer has a receipt, and one for each connection. */
+export const receiptButton = ({ id, result, deliveries = [] }, ...others) => result === "ok" && pageActions(...others,
+  ...[null, ...new Set(deliveries.flatMap((one) => one.connections))].map((name) => receiptDownload(id, name)));
 
 /** The default zone is the browser's. If the node does not know its name, which may be an old one, it is UTC. */
 function loadReport(query) {
@@ -83,10 +87,14 @@ const details = ({ days, misses, visitors = [] }) => html`
       missDeadline: (_, miss) => when(miss.deadline), state: badge, missText: (_, miss) => miss.text,
     }} />`}`;
 
+const pushes = ({ files }) => html`
+  <${PagedTable} label=${T.pages.reports} rows=${files} tone=${(row) => (row.state === "pushed" ? null : "warn")}
+    empty=${emptyState(T.reports.nothing, T.reports.nothingAdvice)} columns=${{ time: when, file: null, state: null }} />`;
+
 export function Reports({ query }) {
   const { role } = useContext(Panel);
-  const { user, group, date } = query;
-  const asked = { user, group, period: query.period || "day", date, zone: query.zone };
+  const { user, group, connection, date } = query;
+  const asked = { user, group, connection, period: query.period || "day", date, zone: query.zone };
   const state = useLoaded(ROUTE + queryText(asked), () => loadReport(asked));
   const wanted = { ...asked, zone: state.value?.zone ?? (query.zone || localZone()) };
   const options = Object.entries(wanted).map(([key, value]) => (value ? ` --${key} ${quoted(value)}` : ""));
@@ -97,6 +105,8 @@ export function Reports({ query }) {
     ${pageActions(...downloads(report))}
     <h2>${T.reports.title(report)}</h2>
     ${!report.complete && html`<p class="notice warn">${T.reports.incomplete}</p>`}
+    ${report.connection ? pushes(report.connection) : partners(report)}`;
+  const partners = (report) => html`
     <${PagedTable} label=${T.pages.reports} rows=${report.partners} sortBy=${SORT_BY}
       open=${user ? null : (row) => !row.user.includes(":") && href("reports", { ...wanted, user: row.user, group: null })}
       tone=${(row) => (failedOf(row) || row.misses.length ? "warn" : null)}
@@ -109,6 +119,8 @@ export function Reports({ query }) {
     <${Filter}>
       <${Picker} key="user ${user}" name="user" of="users" label=${T.reports.partner} hint=${null} value=${user} />
       <${Picker} key="group ${group}" name="group" of="groups" label=${T.reports.group} hint=${null} value=${group} />
+      ${role !== "manager" && html`<${Picker} key="connection ${connection}" name="connection" of="connections"
+        label=${T.reports.connection} hint=${null} value=${connection} />`}
       <${Input} name="period" label=${T.reports.period} hint=${null} value=${wanted.period} type="choice"
         choices=${["day", "week", "month"]} />
       <${Input} name="date" type="date" label=${T.reports.date} hint=${null} value=${date} />

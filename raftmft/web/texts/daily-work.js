@@ -25,6 +25,7 @@ export const DAILY_WORK = {
     transferResend: action("Send again", "Runs the rule that has handled this file again, on the same content.", {
       hints: {
         rule: "Needed only if several rules have handled the file.",
+        connection: "If you choose one, the rule's other deliveries are not repeated.",
         as_newest: "The file counts as the newest version, so it can replace a later one.",
       },
     }),

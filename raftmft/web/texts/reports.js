@@ -10,7 +10,8 @@ export const REPORTS = {
     reportDay: "Day", missDeadline: "Deadline", missText: "What was missed", failedTransfers: "Failed",
   },
   reports: {
-    partner: "Partner", group: "Group", period: "Period", date: "A day in the period", zone: "Time zone",
+    partner: "Partner", group: "Group", connection: "Connection",
+    period: "Period", date: "A day in the period", zone: "Time zone",
     title: ({ period, first_day, last_day, zone }) =>
       `${period === "day" ? first_day : `${first_day} to ${last_day}`} (${zone})`,
     incomplete: "This period has not ended yet, so the numbers are incomplete.",
@@ -25,6 +26,7 @@ export const REPORTS = {
       + "one partner only.",
     toRules: "Go to rules",
     receipt: "Download receipt",
+    pushReceipt: (connection) => `Receipt for ${connection}`,
     saved: (name) => `Downloaded ${name}.`,
   },
 };

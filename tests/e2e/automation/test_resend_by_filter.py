@@ -1,4 +1,4 @@
-"""`transfer resend` with filters, on one node whose connections `erp` and `bank` are directories."""
+"""Resends by filter, and the documents of a connection, on one node whose connections are directories."""
 
 import json
 import shutil
@@ -81,6 +81,23 @@ def test_only_the_chosen_connection_gets_the_files_again(site):
     repeated = site.cluster.run(*command.split(), "--yes", check=False)
     assert b"no transfer that matches is left" in repeated.stderr
     assert b"or a filter" in site.cluster.run("transfer", "resend", "--yes", check=False).stderr
+
+    # The partner verifies the archive that it has received, which differs from the upload.
+    transfer = site.api.get("/api/v1/transfers", name="a", kind="upload")["transfers"][0]["id"]
+    site.cluster.run("transfer", "resend", transfer, "--connection", "erp", "--yes")
+    site.wait()
+    receipt, key = site.directory / "receipt.html", site.directory / "audit.pub"
+    key.write_bytes(site.cluster.run("audit", "key").stdout)
+    site.cluster.run("transfer", "receipt", transfer, "--connection", "erp", "--file", str(receipt))
+    received = str(site.directory / "erp" / "a.zip")
+    verified = site.cluster.run("transfer", "verify", str(receipt), "--key", str(key), "--file", received)
+    assert b"your file has this size and digest" in verified.stdout
+    report = site.cluster.run("transfer", "report", "--connection", "erp", "--period", "month", "--date", day_of(site))
+    assert report.stdout.count(b"pushed") == 6
+
+
+def day_of(site):
+    return site.api.get("/api/v1/transfers")["transfers"][0]["time"][:10]
 
 
 def test_a_batch_is_resent_once_to_the_chosen_connection(site):

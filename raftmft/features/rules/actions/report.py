@@ -18,19 +18,21 @@ from raftmft.features.rules.actions.base import ActionJob, ActionKind, Facts, In
 from raftmft.features.rules.actions.forms import CHOICE, LINES, Form, Input
 from raftmft.features.transfers.reports import formats
 from raftmft.features.transfers.reports.periods import DAY, MONTH, PERIODS, WEEK, period_of, zone_of
-from raftmft.features.transfers.reports.totals import report_of
+from raftmft.features.transfers.reports.totals import connection_report, report_of
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.display import clipped, one_line
 
 TIMEOUT_S = 300
+_CONNECTION = "connection:"
+"""Begins a `partner` that is a connection. In all actions, the option `connection` would be where the action goes."""
 
 
 def _check(options: Options) -> None:
     mail.KIND.check(options)
     if "{{" in options["partner"]:
-        raise Invalid("partner must be the name of one user, without placeholders", "partner")
+        raise Invalid("partner must be the name of one user, or connection:NAME, without placeholders", "partner")
     if options["period"] not in PERIODS:
         raise Invalid(f"period must be {DAY}, {WEEK} or {MONTH}", "period")
     if options["zone"]:
@@ -65,7 +67,11 @@ async def _send(options: Options, job: ActionJob, prefix: str) -> str:
     partner = composed(options["partner"])
     try:
         period = period_of(options["period"], _zone(options, job), _time_ms(job.facts))
-        report = await report_of(job.machine, job.transfers, period, user=partner)
+        if partner.startswith(_CONNECTION):
+            partner = partner.removeprefix(_CONNECTION)
+            report = await connection_report(job.machine, job.transfers, period, partner)
+        else:
+            report = await report_of(job.machine, job.transfers, period, user=partner)
     except ValueError as error:  # this host does not know the zone
         raise Failed(str(error)) from None
     except Rejected as refusal:
@@ -102,7 +108,7 @@ FORM = Form(
     "Mail a partner's report",
     "Sends one partner's volumes, failures and misses of the last day, week or month. It needs the trigger schedule.",
     {
-        "partner": Input("Partner", "The user whom the report is about.", example="acme"),
+        "partner": Input("Partner", "The user whom the report is about, or connection:NAME.", example="acme"),
         "period": Input(
             "Period",
             "The last one that has ended when the rule runs.",

@@ -49,6 +49,7 @@ _ADMIN = re.compile(
     r"|(?P<tree>user|folder) remove (?P<name>[^:]+)",
     re.DOTALL,
 )
+_CONNECTION_REMOVED = re.compile(r"connection remove ([^:]+): ")
 _ADDED = re.compile(rf"{USER_ADD}([^:]+)")
 
 
@@ -149,6 +150,8 @@ class Indexer:
     def _admin(self, record: NumberedRecord) -> None:
         if record.path:
             self._actions.requested(record)
+        if removed := _CONNECTION_REMOVED.match(record.target or ""):
+            self._writer.db.execute("INSERT OR REPLACE INTO removed_connections VALUES (?,?)", (removed[1], record.idx))
         if renamed := UserRenamed.parse(record.target or ""):
             self._changes.user_renamed(record, *renamed)
         elif not self._writer.state.state_knows_user_creations and (added := _ADDED.match(record.target or "")):

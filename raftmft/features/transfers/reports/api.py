@@ -24,8 +24,9 @@ from raftmft.features.transfers.api import ID, no_such_transfer
 from raftmft.features.transfers.model import OK, PENDING, UPLOAD, Transfer
 from raftmft.features.transfers.reports import formats, receipts
 from raftmft.features.transfers.reports.periods import DAY, PERIODS, period_of
-from raftmft.features.transfers.reports.records import origin_of, records_of
-from raftmft.features.transfers.reports.totals import report_of
+from raftmft.features.transfers.reports.pushes import last_push
+from raftmft.features.transfers.reports.records import origin_of, push_records, records_of
+from raftmft.features.transfers.reports.totals import connection_report, report_of
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.large_json import listing
@@ -45,6 +46,7 @@ _FILES: dict[str, tuple[Callable[[formats.Report], str], str]] = {
 _REPORT_QUERY = (
     Field("user", "text", "report on this user; default: every user with a transfer or a miss in the period"),
     Field("group", "text", "instead of user: report on each member of this group"),
+    Field("connection", "text", "instead of user: list the files that were pushed to it, and the undelivered ones"),
     Field("period", "text", "a calendar day or month, or a week from Monday to Sunday; default: day", choices=PERIODS),
     Field("date", "text", "a day in the period, like 2026-01-31; default: the last period that has ended", most=64),
     Field("zone", "text", "the time zone in which days begin, like Europe/Berlin; default: UTC", most=64),
@@ -84,6 +86,7 @@ class ReportsApi:
                 self._receipt,
                 {"receipt": _RECEIPT, "html": str, "filename": str},
                 where=(ID,),
+                query=(Field("connection", "text", "prove the last push of the file to this connection instead"),),
                 managers=True,
             ),
             ApiOperation(
@@ -102,11 +105,13 @@ class ReportsApi:
         if transfer is None or (timeline := await self._transfers.timeline(transfer.id, actor=call.actor)) is None:
             raise no_such_transfer(call.path["id"], self._machine.audit.removed)
         _check_success(transfer)
-        computed = await self._compute_digest(transfer)
+        push = await self._push_of(transfer, connection) if (connection := self._connection_of(call)) else None
+        computed = None if push else await self._compute_digest(transfer)
         key = await self._key(call.actor)
 
         def prove(audit: AuditLog) -> tuple[int, bytes, list[dict[str, Any]]]:
-            return audit.count, *prove_records(audit, records_of(audit, transfer, timeline.steps))
+            records = push_records(audit, push[0]) if push else records_of(audit, transfer, timeline.steps)
+            return audit.count, *prove_records(audit, records)
 
         (count, root, proofs), settings = await self._reader.read(prove), self._machine.settings
         checkpoint = sign(
@@ -117,6 +122,8 @@ class ReportsApi:
             records=count,
             root=root.hex(),
         )
+        if push:
+            return receipts.issue_for_push(key, transfer.id, checkpoint, proofs, connection, push[1])._asdict()
         origin = None if timeline.is_limited else await self._reader.read(lambda audit: origin_of(audit, transfer))
         return receipts.issue(
             key,
@@ -130,6 +137,17 @@ class ReportsApi:
             transfer.visitor_email,
             transfer.visitor_name,
         )._asdict()
+
+    def _connection_of(self, call: Call) -> str:
+        connection = composed(call.query.get("connection", ""))
+        if connection and self._machine.managers.part_of(call.actor) is not None:
+            raise Rejected(Code.PERMISSION, "a manager cannot see the pushes to a connection; ask an administrator")
+        return connection
+
+    async def _push_of(self, transfer: Transfer, connection: str) -> tuple[int, str]:
+        if push := await self._transfers.read(lambda db: last_push(db, transfer.id, connection)):
+            return push
+        raise Rejected(Code.CONFLICT, f"it was not pushed to {connection}; see raftmft transfer show {transfer.id}")
 
     async def _compute_digest(self, transfer: Transfer) -> str | None:
         """Returns the digest of an upload that recorded none, if its version is still stored. Raises RaftmftError."""
@@ -146,14 +164,17 @@ class ReportsApi:
 
     async def _report(self, call: Call) -> Any:
         query = call.query
-        if "user" in query and "group" in query:
-            raise BadRequest("give a user or a group, not both")
+        which = {name: composed(query[name]) for name in ("user", "group", "connection") if name in query}
+        if len(which) > 1:
+            raise BadRequest(f"give a {' or a '.join(list(which)[:2])}, not both")
         with validating():
             period = period_of(query.get("period", DAY), query.get("zone", "UTC"), now_ms(), query.get("date", ""))
-        which = {name: composed(query[name]) for name in ("user", "group") if name in query}
         form = query.get("format")
         by_day = form != "csv" and not query.get("totals_only")
-        report = await report_of(self._machine, self._transfers, period, actor=call.actor, by_day=by_day, **which)
+        if "connection" in which:
+            report = await connection_report(self._machine, self._transfers, period, self._connection_of(call))
+        else:
+            report = await report_of(self._machine, self._transfers, period, actor=call.actor, by_day=by_day, **which)
         if form not in _FILES:
             return await listing("partners", report.pop("partners"), lambda partner: partner, report)
         formatter, media_type = _FILES[form]

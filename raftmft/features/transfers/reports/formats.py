@@ -24,6 +24,7 @@ REPORT = {
     "since": str,
     "until": str,
     "complete": bool,
+    "connection": ({"name": str, "files": [{"time": str, "file": str, "state": str}]}, None),
     "partners": [
         {
             "user": str,
@@ -35,6 +36,7 @@ REPORT = {
         }
     ],
 }
+FILE_COLUMNS = ("time", "file", "state")
 _STATES = {"open": "still open", "resolved": "resolved late", "dismissed": "dismissed"}
 
 
@@ -71,8 +73,15 @@ def visitor_lines(partner: Report) -> list[str]:
     ]
 
 
+def file_rows(report: Report) -> list[list[str]]:
+    """Returns the FILE_COLUMNS of the report on a connection."""
+    return [[one[name] for name in FILE_COLUMNS] for one in report["connection"]["files"]]
+
+
 def as_csv(report: Report) -> str:
     """Returns one row for each partner. It begins with a byte order mark, without which Excel assumes a code page."""
+    if report.get("connection"):
+        return BOM + csv_text([FILE_COLUMNS, *file_rows(report)])
     period = ("first_day", "last_day", "zone", "complete")
     about = [str(report[name]).lower() if name == "complete" else report[name] for name in period]
     return BOM + csv_text(
@@ -95,6 +104,8 @@ def as_csv(report: Report) -> str:
 def as_text(report: Report) -> str:
     """Returns a summary for a mail program that does not show HTML."""
     lines = [title_of(report), _scope(report)]
+    if report.get("connection"):
+        lines += ["", *(f"{label}: {value}" for label, value in _push_totals(report))]
     for partner in report["partners"]:
         lines += ["", *(f"{label}: {value}" for label, value in _totals(partner))]
         lines += [f"Failures: {failures_text(partner)}"] * bool(partner["failures"])
@@ -107,7 +118,10 @@ def as_html(report: Report, introduction: str = "") -> str:
     """Returns a page with one section for each partner. Each is printed on a sheet of its own."""
     above = [tag("p", line) for line in introduction.splitlines() if line.strip()]
     sections = [pages.block("section", _section(report, partner)) for partner in report["partners"]]
-    nothing = [tag("h1", title_of(report)), tag("p", _scope(report)), tag("p", "There were no transfers or misses.")]
+    heading = [tag("h1", title_of(report)), tag("p", _scope(report))]
+    if report.get("connection"):
+        sections = [*heading, pages.facts(_push_totals(report)), pages.table(FILE_COLUMNS, file_rows(report))]
+    nothing = [*heading, tag("p", "There were no transfers or misses.")]
     return pages.page(title_of(report), [*above, *(sections or nothing)])
 
 
@@ -178,6 +192,12 @@ def _totals(partner: Report) -> Sequence[tuple[str, str]]:
         *[("Pending transfers", f"{partner['pending']:,}")] * bool(partner["pending"]),
         ("Missed deadlines", f"{len(partner['misses']):,}"),
     ]
+
+
+def _push_totals(report: Report) -> Sequence[tuple[str, str]]:
+    states = [one["state"] for one in report["connection"]["files"]]
+    counts = [(state.capitalize(), counted(states.count(state), "file")) for state in ("pushed", "undelivered")]
+    return [("Connection", report["connection"]["name"]), *counts]
 
 
 def _state(miss: Report) -> str:

@@ -30,7 +30,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.audit.kinds import PullOrigin
+from raftmft.core.audit.kinds import PUSH, ActionResult, PullOrigin
 from raftmft.core.audit.query import Record
 from raftmft.core.identity.credentials.public_keys import fingerprint_of
 from raftmft.core.protocols import FTPS
@@ -61,6 +61,7 @@ TRANSFER = {
     "visitor_email": (str, None),
     "visitor_name": (str, None),
     "pulled_from": (dict.fromkeys(PullOrigin._fields, str), None),
+    "pushed_to": ({"connection": str, "confirmation": str}, None),
 }
 BEGIN = "-----BEGIN RAFTMFT RECEIPT-----"
 END = "-----END RAFTMFT RECEIPT-----"
@@ -100,10 +101,33 @@ def issue(
         "protocol": protocol or None,
         "link": link,
         "pulled_from": origin and origin._asdict(),
+        "pushed_to": None,
         "visitor_email": email,
         "visitor_name": visitor_name,
     }
-    name = pages.filename("receipt", transfer_id, transfer["name"], extension="html")
+    return _signed(key, transfer, checkpoint, proofs)
+
+
+def issue_for_push(
+    key: Ed25519PrivateKey,
+    transfer_id: str,
+    checkpoint: dict[str, Any],
+    proofs: list[dict[str, Any]],
+    connection: str,
+    path: str,
+) -> Issued:
+    """Returns the receipt for the proof of a `push` record. It describes the remote file, and not the upload."""
+    record = proofs[0]["record"]
+    transfer = dict.fromkeys(TRANSFER) | _summary(transfer_id, [record | {"path": path}])
+    push = {"connection": connection, "confirmation": ActionResult.parse(record["outcome"]).answer}
+    transfer |= {"kind": PUSH, "user": checkpoint["cluster"], "digest_computed": False, "pushed_to": push}
+    return _signed(key, transfer, checkpoint, proofs)
+
+
+def _signed(
+    key: Ed25519PrivateKey, transfer: dict[str, Any], checkpoint: dict[str, Any], proofs: list[dict[str, Any]]
+) -> Issued:
+    name = pages.filename("receipt", transfer["id"], transfer["name"], extension="html")
     receipt = {
         "format": FORMAT,
         "transfer": transfer,
@@ -208,7 +232,7 @@ def _page(receipt: Receipt) -> str:
     is_upload = transfer["kind"] == "upload"
     digest = transfer["digest"]
     size = transfer["size"]
-    title = "Upload receipt" if is_upload else "Download receipt"
+    title = f"{transfer['kind'].capitalize()} receipt"
     rows: list[tuple[str, object]] = [("File", tag("strong", transfer["name"])), ("Path", transfer["path"])]
     if transfer["uploaded_as"]:
         rows.append(("Uploaded as", f"{transfer['uploaded_as']}, renamed at {_time(iso(last['time']))}"))
@@ -217,12 +241,17 @@ def _page(receipt: Receipt) -> str:
         (f"{ALGORITHM} digest", tag("code", digest) if digest else f"Not recorded, because {NO_DIGEST}"),
         *[("Source of the digest", "The stored file, when this receipt was issued")] * transfer["digest_computed"],
         ("Completed", _time(transfer["time"])),
-        ("Uploaded by" if is_upload else "Downloaded by", _who(transfer)),
-        *[("Name given", f"{transfer['visitor_name']} (not verified)")] * bool(transfer["visitor_name"]),
-        ("Server address" if transfer["pulled_from"] else "Client address", transfer["address"] or "Not recorded"),
-        ("Protocol", _protocol(transfer["protocol"])),
-        ("Transfer ID", transfer["id"]),
     ]
+    if push := transfer["pushed_to"]:
+        rows += [("Connection", push["connection"]), ("Confirmation", push["confirmation"])]
+    else:
+        rows += [
+            ("Uploaded by" if is_upload else "Downloaded by", _who(transfer)),
+            *[("Name given", f"{transfer['visitor_name']} (not verified)")] * bool(transfer["visitor_name"]),
+            ("Server address" if transfer["pulled_from"] else "Client address", transfer["address"] or "Not recorded"),
+            ("Protocol", _protocol(transfer["protocol"])),
+        ]
+    rows.append(("Transfer ID", transfer["id"]))
     if origin := transfer["pulled_from"]:
         rows += [("Job", origin["job"]), ("Connection", origin["connection"]), ("Remote path", origin["path"])]
     command = "raftmft transfer verify THIS_RECEIPT --key audit.pub" + " --file YOUR_FILE" * bool(digest)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from raftmft.core.audit.kinds import AS_OF_INDEX, PULL, PullOrigin
+from raftmft.core.audit.kinds import AS_OF_INDEX, PULL, PUSH, PullOrigin
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import AuditQuery, Record
 from raftmft.core.fs.fresh_uploads import FRESH_MS
+from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.transfers.model import UPLOAD, TimelineStep, Transfer
+from raftmft.node.runtime.errors import Rejected
 
 MAX_RENAMES = 8
 
@@ -30,6 +32,13 @@ def records_of(audit: AuditLog, transfer: Transfer, steps: Iterable[TimelineStep
     if transfer.kind == UPLOAD:
         return [result, *_renames(audit, transfer, result, steps)]
     return [*_open(audit, transfer, result), result]
+
+
+def push_records(audit: AuditLog, index: int) -> list[Record]:
+    """Returns the record of the push at a Raft index. Raises Rejected."""
+    if records := list(_at(audit, index, None, PUSH)):
+        return records[:1]
+    raise Rejected(Code.CONFLICT, "a push from before the upgrade to 0.7.0 has no receipt; see raftmft audit prove")
 
 
 def origin_of(audit: AuditLog, transfer: Transfer) -> PullOrigin | None:

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 import trio
 
+from raftmft.core.audit.query import END
 from raftmft.core.expectations.records import Miss
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import GROUP, USER
@@ -27,6 +28,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.transfers.accounts import Accounts, open_accounts
 from raftmft.features.transfers.database import first_at
 from raftmft.features.transfers.model import FAILED, OK
+from raftmft.features.transfers.reports import pushes
 from raftmft.features.transfers.reports.formats import COUNTS, Report
 from raftmft.features.transfers.reports.periods import Day, ReportPeriod
 from raftmft.features.transfers.service import Transfers
@@ -77,12 +79,30 @@ async def report_of(
             return _totals(db, accounts, bounds_ms, user), _misses(db, accounts, period), accounts.members(group)
 
     totals, misses, members = await transfers.read(read)
-    if (removed := machine.audit.removed).affects(since_ms=period.since_ms):
-        raise Rejected(Code.NOT_FOUND, f"{removed.notice}, so this report would be incomplete; choose a later period")
+    heading = _heading(machine, period)
     users = _partners(machine, actor, members if group else (totals.keys() | misses.keys()) - {""}, user, group)
     partners = await trio.to_thread.run_sync(
         lambda: [_partner(name, period, days, totals.get(name, ()), misses.get(name, ())) for name in users]
     )
+    return {**heading, "partners": partners}
+
+
+async def connection_report(machine: Machine, transfers: Transfers, period: ReportPeriod, connection: str) -> Report:
+    """Returns the report on the pushes to a connection. Raises as `report_of` does."""
+
+    def read(db: sqlite3.Connection) -> list[dict[str, Any]]:
+        _check_gaps(db, first_at(db, "time", period.since_ms), END)
+        return pushes.files_of(db, connection, period)
+
+    files = await transfers.read(read)
+    if machine.connections.get(connection) is None:
+        raise Rejected(Code.NOT_FOUND, missing("connection", connection))
+    return {**_heading(machine, period), "partners": [], "connection": {"name": connection, "files": files}}
+
+
+def _heading(machine: Machine, period: ReportPeriod) -> Report:
+    if (removed := machine.audit.removed).affects(since_ms=period.since_ms):
+        raise Rejected(Code.NOT_FOUND, f"{removed.notice}, so this report would be incomplete; choose a later period")
     return {
         "cluster": machine.settings.cluster,
         "period": period.kind,
@@ -92,7 +112,7 @@ async def report_of(
         "since": period.local(period.since_ms),
         "until": period.local(period.until_ms),
         "complete": period.is_complete,
-        "partners": partners,
+        "connection": None,
     }
 
 
