@@ -406,7 +406,7 @@ OPTIONS: dict[str, Option] = {
             QUEUE_KEY,
             "100000",
             (1, 1_000_000),
-            "maximum number of waiting and failed events per rule; further events are discarded and reported as missed",
+            "maximum number of waiting and failed events per rule; uploads for a full queue get a temporary error",
             level=AUTOMATION,
         ),
         number_option(

@@ -39,6 +39,7 @@ class Code(StrEnum):
     INVALID = "invalid"
     INTERNAL = "internal"
     OUT_OF_ORDER = "out_of_order"
+    QUEUE_FULL = "queue_full"
 
 
 @immutable

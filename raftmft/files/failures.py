@@ -55,7 +55,7 @@ _BY_CODE: dict[Code | str, str] = {
         "limit": (Code.LIMIT,),
         "scan result": (Code.REFUSED,),
         "conflict": (Code.CONFLICT, Code.NOT_EMPTY, Code.STALE_UPLOAD, Code.UNINSPECTED),
-        "unavailable": (Code.STALE_PLACEMENT, Code.STALE_COMMAND, Code.OUT_OF_ORDER),
+        "unavailable": (Code.STALE_PLACEMENT, Code.STALE_COMMAND, Code.OUT_OF_ORDER, Code.QUEUE_FULL),
         LOST: (Code.NO_SESSION, Code.STALE_EPOCH),
         "invalid": (Code.INVALID, Code.IS_A_DIRECTORY),
         "error": (Code.INTERNAL,),

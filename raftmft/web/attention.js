@@ -24,6 +24,7 @@ const KINDS = {
   "failed-events": ["bad", events("failed")],
   "held-events": ["bad", events("held")],
   "disabled-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
+  "full-queues": ["bad", oneOrAll("rule", "rules"), "operator"],
   "lost-events": ["bad", oneOrAll("rule", "rules"), "operator"],
   "retrying-events": ["warn", events("waiting")],
   "overdue-batches": ["warn", events("waiting")],

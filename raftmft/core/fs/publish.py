@@ -142,9 +142,13 @@ class Publisher:
         return value
 
     def check(self, command: Publish, principal: Principal) -> None:
-        """Raises Refuse if the command is malformed or its placement epoch is not the current one."""
+        """Raises Refuse if the command is malformed, its placement epoch is not current, or a queue is full."""
         self._uploads.check_content(command.manifest, command.placement)
         check_file(command, principal)
+        if self._state.cache.may_have_rows["rules"] and (upload := self._uploads.get(command.upload)):
+            size = command.manifest.size
+            if not self._namespace.fresh.blocks.is_extension(upload.file, upload.id, size):
+                self._uploads.check_queues(principal, upload.parent, upload.name, size)
 
     def _place_of_file(self, upload: Upload) -> tuple[int, bytes]:
         where = self._namespace.where(upload.file, upload.parent, upload.name)

@@ -91,6 +91,8 @@ class Uploads:
         self._partials = partials
         self._audit = audit
         self._transient: Upload | None = None
+        self.check_queues: Callable[[Principal, int, bytes, int | None], None] = lambda who, parent, name, size: None
+        """Raises Refuse if a rule could not take a file of this name; see rules/queue_limit.py."""
         self.partials = partials
         self.clients = Clients(state, settings)
         self.attempts = UploadAttempts(state)
@@ -200,6 +202,8 @@ class Uploads:
             raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
         if resolved.kind not in (FILE, None):
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(resolved.name)} is a directory")
+        if self._state.cache.may_have_rows["rules"] and not (is_own or is_unfinished):  # these have been admitted
+            self.check_queues(principal, resolved.parent, resolved.name, None)
         return principal, resolved, is_own
 
     def check_count(self, session: int) -> None:

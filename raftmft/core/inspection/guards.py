@@ -101,6 +101,7 @@ class Guards:
         if target.kind is not None and not replace:
             raise Refuse(Code.EXISTS, text_of(target.name) + EXISTS_SUFFIX)
         self._uploads.check_not_pending(target.parent, target.name)
+        self._uploads.check_queues(principal, target.parent, target.name, None)
         if source.rule != target.rule:
             self._moves.carry(principal, source, target)
         self._inspection.record(

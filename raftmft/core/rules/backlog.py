@@ -127,6 +127,12 @@ class Backlog:
                 counts[WAITING if group.kind == "disabled" else FAILED] -= group.events
         return counts
 
+    def full(self, limit: int) -> dict[str, int]:
+        """Returns the length of each queue that has reached the limit, longest first."""
+        return self._counts(
+            "SELECT name, waiting + failed FROM rules WHERE waiting + failed >= ? ORDER BY 2 DESC, 1", limit
+        )
+
     def lost(self, since_ms: int) -> dict[str, int]:
         """Returns, for each rule whose queue was full since this time, how many events it has ever lost that way."""
         query = (

@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import re
 import sqlite3
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -96,6 +97,8 @@ class Events:
         self._registry = registry
         self._audit = audit
         self.stirred: set[tuple[str, str]] = set()
+        self.growth = Counter[str]()
+        """For each rule, the events of new files less the deleted events, since queue_limit.py has cleared this."""
         self.on_retry: Callable[[Event, EventRetry, str], None] = lambda event, command, state: None
         self.on_built_in: dict[str, Callable[[Event, str, str], None]] = {}
         self.order = EventOrder(state, settings, registry, self.get, self.stirred)
@@ -288,6 +291,9 @@ class Events:
         db = self._state.db
         (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
         taken = subjects if rule.version < 0 else subjects[: max(0, self._options.get(QUEUE_KEY) - queued)]
+        if trigger in ("upload", "rename") and self._settings.level >= RELEASE_0_7:  # see queue_limit.py
+            taken = subjects
+            self.growth[rule.name] += len(subjects)
         if len(taken) < len(subjects):
             self._count(rule.name, missed=len(subjects) - len(taken))
             if self.set_mark(rule.name, "full", state.now_ms // TOLD_EVERY_MS):
@@ -577,6 +583,7 @@ class Events:
         """Deletes an event without running its remaining actions."""
         self._state.db.execute("DELETE FROM events WHERE id = ?", (event.id,))
         self._count(event.rule, **{event.state: -1})
+        self.growth[event.rule] -= 1
         self._forget_results(event, ALL_LISTS)
         self.on_end(event, False)
         self.order.update(event)

@@ -95,7 +95,8 @@ class UploadEvents:
         """Returns how long an upload that was just closed is provisional for any reason, or 0."""
         return max(self.provisional_ms(name, size), self._fresh.blocks.delay_ms(file))
 
-    def _selecting(self, facts: Facts) -> list[StoredRule]:
+    def selecting(self, facts: Facts) -> list[StoredRule]:
+        """Returns the rules that get an event if this file is closed."""
         return [rule for rule in self._registry.candidates(UPLOAD, facts) if not self.unmet(rule, facts)]
 
     def _arrives(self, rule: StoredRule, before: Facts, facts: Facts, is_fresh: bool) -> bool:
@@ -114,7 +115,7 @@ class UploadEvents:
         """
         only = facts.pop("rules", None)
         delay_ms = self.delay_ms(file, bytes_of(facts["name"]), facts["size"])
-        rules = [rule for rule in self._selecting(facts) if only is None or rule.name in only]
+        rules = [rule for rule in self.selecting(facts) if only is None or rule.name in only]
         for rule in rules:
             self._events.add(rule, UPLOAD, facts, file, delay_ms)
         if rules:
@@ -186,7 +187,7 @@ class UploadEvents:
                 notified = self._file_renamed(self.on_arrival(facts, file), before, file)
         elif resolved.kind == DIRECTORY:
             notified = self._directory_moved(facts, resolved.inode, continued)
-            notified.update(rule.name for after in continued.values() for rule in self._selecting(after))
+            notified.update(rule.name for after in continued.values() for rule in self.selecting(after))
         is_unfinished = resolved.kind in (FILE, None) and self._is_temporary(before) and self._is_temporary(facts)
         if not is_unfinished and not (file and is_level_5_finish(before["path"], facts["path"])):
             for rule in self._registry.matching(RENAME, facts):

@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from raftmft.core import commands as c
+from raftmft.core.command import RELEASE_0_7
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.backlog import Backlog, EventGroup, by_rule
 from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.events import WAITING
+from raftmft.core.options import QUEUE_KEY
+from raftmft.core.rules.store import triggers_of
+from raftmft.core.rules.uploads import RENAME, UPLOAD
 from raftmft.features.rules.destinations import HeldDestinations
 from raftmft.features.rules.dispatcher import SILENT_S
 from raftmft.features.rules.problems import RuleChecker
@@ -47,6 +51,7 @@ def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], no
         *_stuck_inspections(machine, now_ms),
         *_failed_events(backlog),
         *_held_events(backlog.of_rules()),
+        *_full_queues(machine),
         *_lost_events(backlog, now_ms),
         *(() if machine.settings.is_paused else _delayed_events(machine, outages, now_ms)),
         *_broken_rules(broken),
@@ -114,6 +119,20 @@ def _held_events(groups: Sequence[EventGroup]) -> Iterator[AttentionEntry]:
         text = f"{counted(count, 'event is', 'events are')} held by the disabled {named('rule', disabled)}."
         command = f"{command_for('rule set', next(iter(disabled)))} --enabled"
         yield AttentionEntry("disabled-rules", count, text, command, only(disabled))
+
+
+def _full_queues(machine: Machine) -> Iterator[AttentionEntry]:
+    full = machine.backlog.full(machine.options.get(QUEUE_KEY)) if machine.settings.level >= RELEASE_0_7 else {}
+    if refusing := [name for name in full if {UPLOAD, RENAME} & set(triggers_of(machine.rules.all[name].spec))]:
+        yield AttentionEntry(
+            "full-queues",
+            len(refusing),
+            f"Uploads are being refused because the queue of {named('rule', refusing)} is full. Fix what delays its "
+            f"events, retry or drop the failed ones, or raise the option {QUEUE_KEY}.",
+            command_for("event list --rule", refusing[0]),
+            only(refusing),
+            CLIENTS_FAIL,
+        )
 
 
 def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[AttentionEntry]:

@@ -38,8 +38,8 @@ def describe_pause(machine: Machine) -> dict[str, Any] | None:
     if filling:
         name, waiting, failed = queues[0]
         text += (
-            f" Rule {name} has queued {waiting + failed} of at most {counted(limit, 'event')}, and further "
-            f"events are lost: resume the cluster, or raise the option {QUEUE_KEY}."
+            f" Rule {name} has queued {waiting + failed} of at most {counted(limit, 'event')}, after which its "
+            f"uploads are refused: resume the cluster, or raise the option {QUEUE_KEY}."
         )
     return {
         "since": time_text(pause.since_ms),

@@ -49,7 +49,7 @@ export const DAILY_WORK = {
     "failing-tasks": ["Background tasks"],
     "failed-events": ["Failed events", "Show failed events"], "lost-events": ["Lost events", "Show the rule"],
     "held-events": ["Held events", "Show held events"], "disabled-rules": ["Disabled rules", "Show the rule"],
-    "overdue-batches": ["Overdue", "Show waiting events"],
+    "full-queues": ["Full queue", "Show the rule"], "overdue-batches": ["Overdue", "Show waiting events"],
     "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
     "banned-proxies": ["Reverse proxy", "Show the options"], "banned-users": ["Automatic ban", "Show bans"],
     "growing-copy-lag": ["Lagging copies", "Show storage health"],

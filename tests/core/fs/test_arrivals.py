@@ -105,16 +105,6 @@ def test_a_move_into_a_watched_folder_triggers_one_upload_event_per_file(r):
     assert r.sizes("g") == {"z.csv": 2}
 
 
-def test_the_files_of_a_directory_that_do_not_fit_the_queue_are_counted_as_missed(r):
-    r.ok(c.ConfigSet("rules.max_queue", "2"))
-    r.ok(c.Mkdir(r.ann, path("batch")))
-    for name in "abcde":
-        r.put(r.ann, f"batch/{name}")
-    r.rule(folders=["f"])
-    r.ok(r.move("batch", "f/batch"))
-    assert (r.due(), [r.machine.rules.counts()[count] for count in ("waiting", "missed")]) == ([1], [2, 3])
-
-
 # --- placeholders ----------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("truncate", [True, False])
 def test_an_empty_file_that_is_filled_is_one_upload(r, truncate):

@@ -15,6 +15,7 @@ from tests.support.core.machine_world import open_machine
 PUBLISH = (
     "pulls.uploads fs.resumable links.visitors rules.actions.senders inspection.verdicts rules.triggers fs.publish"
 )
+RENAME = "identity.subdirectories rules.queue_limit rules.move_budget rules.actions.senders inspection.guards"
 WRAPPED = {
     c.AcmeAccountSave: "acme.orders acme.orders",
     c.AcmeAssign: "acme.orders acme.orders",
@@ -38,10 +39,12 @@ WRAPPED = {
     c.ConnectionUsed: "connections.outages connections.registry",
     c.EndUpload: "rules.triggers fs.uploads",
     c.EventAttempt: "connections.registry rules.attempts",
+    c.EventEntry: "rules.queue_limit rules.actions.files",
+    c.EventFileAttempt: "rules.queue_limit rules.actions.files",
     c.EventRetry: "connections.outages rules.events",
     c.EventsTake: "connections.outages rules.events",
     c.FtpLogin: "identity.subdirectories identity.sessions",
-    c.Link: "identity.subdirectories inspection.guards fs.name_changes",
+    c.Link: "identity.subdirectories rules.queue_limit inspection.guards fs.name_changes",
     c.Login: "identity.subdirectories identity.sessions",
     c.MailServerSet: "connections.outages mail.server",
     c.Mkdir: "pulls.uploads identity.subdirectories fs.name_changes",
@@ -54,13 +57,13 @@ WRAPPED = {
     c.Refound: "web_accounts.password_tokens members.recovery",
     c.RegisterUpload: "rules.blocks fs.inline_uploads",
     c.Remove: "links.sendings.rejections rules.actions.senders inspection.guards fs.name_changes",
-    c.Rename: "identity.subdirectories rules.move_budget rules.actions.senders inspection.guards fs.name_changes",
+    c.Rename: f"{RENAME} fs.name_changes",
     c.ResumableCreate: "pulls.uploads identity.subdirectories fs.resumable",
     c.ResumablePut: "pulls.uploads fs.resumable",
     c.Rmdir: "inspection.guards fs.name_changes",
     c.RuleSet: "connections.outages connections.registry rules.registry",
     c.ScreenedPublish: PUBLISH,
-    c.ScreenedRename: "identity.subdirectories rules.move_budget rules.actions.senders inspection.guards",
+    c.ScreenedRename: RENAME,
     c.SessionKill: "web_accounts.sign_ins identity.managers identity.sessions",
     c.SetStat: "rules.actions.senders inspection.guards fs.name_changes",
     c.Symlink: "identity.subdirectories inspection.guards fs.name_changes",

@@ -244,15 +244,6 @@ def test_a_batch_at_its_size_limit_is_closed_early_or_fails(ruled_template):
     assert look(r) == ["a b x.done: the batch is incomplete: it has more than 2 files", "a b", "c: the schedule daily"]
 
 
-def test_a_batch_reports_files_that_a_full_queue_has_missed(r):
-    r.ok(c.ConfigSet("rules.max_queue", "1"))
-    r.rule(**MARKED)
-    send(r, "d/a d/b a")
-    r.ok(c.EventRetry((1,), True))
-    send(r, "b x.done")
-    assert "queue was full" in look(r)[0] and r.machine.rules.counts("r")["missed"] == 1
-
-
 def test_a_batch_uses_the_changed_rule_and_reports_files_missed_while_it_was_disabled(r):
     r.rule(**MARKED)
     send(r, "a d/a")

@@ -98,11 +98,11 @@ def test_only_a_rule_whose_condition_matches_gets_an_event(w, condition, fits, o
     assert [event.rule for event in w.machine.events.page()] == ["fits"]
 
 
-def test_a_full_queue_is_reported_and_stops_no_upload(w):
-    rule(w)
+def test_a_full_queue_is_reported_and_stops_no_operation_without_a_file(w):
+    rule(w, on=["mkdir"])
     w.ok(c.ConfigSet("rules.max_queue", "2"))
     for name in "abcde":
-        w.put(w.ann, name)
+        w.ok(c.Mkdir(w.ann, path(name)))
     assert (told(w, "name"), w.machine.rules.counts()["missed"]) == (["a", "b"], 3)
     assert sum("misses events" in record["target"] for record in w.machine.audit.query(kind="admin")) == 1
 

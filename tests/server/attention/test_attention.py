@@ -84,11 +84,21 @@ def test_an_old_event_is_overdue_or_retrying_but_not_both(r, entries):
     )
 
 
-def test_lost_events_are_shown_for_a_day(r, entries):
+def test_a_full_queue_is_shown_while_it_refuses_uploads(r, entries):
     r.ok(c.ConfigSet("rules.max_queue", "1"))
     r.rule()
-    for name in "abc":
-        r.put(r.ann, name)
+    r.put(r.ann, "a")
+    assert entries()["full-queues"].text.startswith("Uploads are being refused because the queue of rule r is full.")
+    r.rule(enabled=False)
+    assert "full-queues" not in entries()
+
+
+def test_lost_events_are_shown_for_a_day(r, entries):
+    r.ok(c.ConfigSet("rules.max_queue", "1"))
+    r.rule(on=["login"])
+    for _ in range(3):
+        r.login()
+    assert "full-queues" not in entries()
     assert entries(LOST_SHOWN_MS - 60_000)["lost-events"].count == 2
     assert "lost-events" not in entries(LOST_SHOWN_MS + 60_000)
 
