@@ -106,8 +106,7 @@ def build_a_rule(page, ann, hook, secret):
     webhook.get_by_role("button", name="Move up").press("Enter")
     expect(page.get_by_role("button", name="Move up: 1. Call a webhook")).to_be_focused()
     expect(page.locator(".command")).to_contain_text(
-        "--user demo --names '*.csv' --order sender --results private "
-        f"--do 'webhook secret=@FILE url={hook.url}/orders' --do 'copy to="
+        f"--user demo --names '*.csv' --order sender --do 'webhook secret=@FILE url={hook.url}/orders' --do 'copy to="
     )
     assert secret not in page.content() and not faults(page)
     picture(page, "rule-editor")

@@ -134,7 +134,8 @@ _rule_options = combined(
         "--results",
         type=click.Choice(["visible", "private"]),
         help="Whether a result without to= is stored beside its source, or is private to its event: hidden "
-        "from users and other rules, and deleted when the event ends.  [default: visible]",
+        "from users and other rules, and deleted when the event ends.  [default: private if a later action "
+        "delivers the result]",
     ),
     click.option(
         "--attempts",
@@ -320,7 +321,8 @@ def test(
     tests = client.get(f"{_route(name)}/test", index=index, event=event)["tests"]
     exit_if_json(output, tests)
     for one in tests:
-        verdict = f"no action, because it does not meet '{one['unmet']}'" if one["unmet"] else "the rule would"
+        reason = one.get("reason") or f"it does not meet '{one['unmet']}'"
+        verdict = f"no action, because {reason}" if one["unmet"] else "the rule would"
         if one.get("batch") and not one["unmet"]:
             verdict += f" {one['batch']}, and run these actions on the whole batch (shown for this file)"
         click.echo(one_line(f"{subject(one['facts'])}: {verdict}"))

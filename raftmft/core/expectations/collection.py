@@ -1,6 +1,6 @@
 """Tracks the files that must be collected, which means completely downloaded by someone other than their uploader.
 
-From feature level 15, a file in a partner's own directory must be collected by that partner (recipients.py).
+From feature level 15, a file in a partner's own directory must be collected by that partner (rules/recipients.py).
 
 A file is followed through renames and moves. Overwriting it does not restart its period, or a file that is replaced
 every hour could never be overdue. Only its uploader or an administrator can withdraw it: if anyone or anything else
@@ -12,10 +12,10 @@ from __future__ import annotations
 from raftmft.core.command import RELEASE_0_6
 from raftmft.core.expectations.deadlines import lateness
 from raftmft.core.expectations.misses import Misses
-from raftmft.core.expectations.recipients import is_for_another
 from raftmft.core.expectations.records import Arrival
 from raftmft.core.expectations.store import ExpectationStore, Watch
 from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.rules.recipients import awaited_partner
 from raftmft.core.state import State
 from raftmft.text.amounts import duration_text
 
@@ -100,7 +100,9 @@ class Collection:
             *values,
             download.user,
         ):
-            if knows_recipients and is_for_another(self._profiles, download, uploader, sender, by_visitor=by_visitor):
+            if knows_recipients and awaited_partner(
+                self._profiles, download.file, download.user, uploader, sender, by_visitor=by_visitor
+            ):
                 continue
             if not missed and download.time_ms <= due_ms:
                 self._drop(number, name)

@@ -92,7 +92,7 @@ class Uploads:
         self._audit = audit
         self._transient: Upload | None = None
         self.check_queues: Callable[[Principal, int, bytes, int | None], None] = lambda who, parent, name, size: None
-        """Raises Refuse if a rule could not take a file of this name; see rules/queue_limit.py."""
+        """Raises Refuse if a rule could not take a file of this name; see rules/actions/queue_limit.py."""
         self.partials = partials
         self.clients = Clients(state, settings)
         self.attempts = UploadAttempts(state)

@@ -55,9 +55,9 @@ from raftmft.core.retention.restore.handlers import RestoreHandlers
 from raftmft.core.retention.user_trash import UserTrash
 from raftmft.core.revocation.handler import Revocation
 from raftmft.core.revocation.inventory import AccessInventory
+from raftmft.core.rules.actions.queue_limit import CHECKED_AFTERWARD
 from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.batches.wiring import wire_batches
-from raftmft.core.rules.queue_limit import CHECKED_AFTERWARD
 from raftmft.core.rules.reruns.resends import Resends
 from raftmft.core.rules.reruns.runs import Runs
 from raftmft.core.rules.wiring import RulesDomain
@@ -330,7 +330,7 @@ class Domains:
             Layer(inspection.guards.wrap, [c.Rename, c.Link, c.Symlink, c.SetStat, c.Remove, c.Rmdir]),
             Layer(actions.senders.wrap, [c.BeginUpload, c.Checkpoint, *publishes, c.SetStat, c.Remove, *renames]),
             Layer(rules.move_budget.wrap, renames),
-            Layer(rules.queue_limit.wrap, CHECKED_AFTERWARD),
+            Layer(actions.queue_limit.wrap, CHECKED_AFTERWARD),
             Layer(identity.subdirectories.wrap, [*logins, *new_names]),
             Layer(self.inline_uploads.publish_through, []),  # their inner Publish skips the later layers
             Layer(rules.with_blocks, [c.RegisterUpload, c.PublishStaged]),

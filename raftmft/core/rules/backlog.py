@@ -127,11 +127,10 @@ class Backlog:
                 counts[WAITING if group.kind == "disabled" else FAILED] -= group.events
         return counts
 
-    def full(self, limit: int) -> dict[str, int]:
-        """Returns the length of each queue that has reached the limit, longest first."""
-        return self._counts(
-            "SELECT name, waiting + failed FROM rules WHERE waiting + failed >= ? ORDER BY 2 DESC, 1", limit
-        )
+    def full(self, limit: int) -> list[str]:
+        """Returns the rules whose queues have reached the limit."""
+        query = "SELECT name FROM rules WHERE waiting + failed >= ? ORDER BY name"
+        return [name for (name,) in self._state.db.execute(query, (limit,))] if self._rules.exist else []
 
     def lost(self, since_ms: int) -> dict[str, int]:
         """Returns, for each rule whose queue was full since this time, how many events it has ever lost that way."""

@@ -28,6 +28,7 @@ from raftmft.core.protocols import PULL
 from raftmft.core.rules.commands import Happened, RuleRewind
 from raftmft.core.rules.departures import Departures
 from raftmft.core.rules.events import Events
+from raftmft.core.rules.recipients import Recipients
 from raftmft.core.rules.registry import Facts, RuleRegistry, StoredRule
 from raftmft.core.rules.selection import FileSelection, is_scoped
 from raftmft.core.rules.store import ACTION_FAILED, triggers_of
@@ -113,7 +114,13 @@ class Triggers:
     """Creates events for the rules. The audit log calls `recorded` for each new record."""
 
     def __init__(
-        self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events, departures: Departures
+        self,
+        state: State,
+        namespace: Namespace,
+        registry: RuleRegistry,
+        events: Events,
+        departures: Departures,
+        recipients: Recipients,
     ) -> None:
         self._state = state
         self._namespace = namespace
@@ -121,6 +128,7 @@ class Triggers:
         self._events = events
         self._fresh = namespace.fresh
         self.uploads = UploadEvents(state, namespace, registry, events, departures)
+        self.recipients = recipients
         self.find_observer: Callable[[], UploadObserver | None] = lambda: None
         self.on_name_left: Callable[[dict[str, Any]], None] = lambda record: None
         self.on_end: Callable[[EndUpload], None] = lambda command: None
@@ -225,7 +233,10 @@ class Triggers:
         elif trigger == DOWNLOAD and subject is not None:
             if (content := self._namespace.content(subject.file)) is not None:
                 facts["size"] = content[1].size  # a resumed download has read only part of the file
-            self.fire(trigger, facts, subject.file)
+            for rule in self._registry.matching(DOWNLOAD, facts):
+                if not self.recipients.objection(rule, facts):
+                    self._events.add(rule, DOWNLOAD, facts, subject.file)
+            self._check_quota(facts)
             if self.observer:
                 self.observer.downloaded(facts, subject.file)
         elif trigger:

@@ -16,7 +16,7 @@ from raftmft.core.rules.failures import Failures
 from raftmft.core.rules.following import Following
 from raftmft.core.rules.holds import EventHolds
 from raftmft.core.rules.move_budget import MoveBudget
-from raftmft.core.rules.queue_limit import QueueLimit
+from raftmft.core.rules.recipients import Recipients
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import Triggers
 from raftmft.core.rules.waits import Waits
@@ -36,11 +36,12 @@ class RulesDomain:
         self.waits = Waits(state, self.registry, self.events, self.attempts, self.holds)
         self.failures = Failures(state, settings, self.registry, self.events)
         self.backlog = Backlog(state, settings, self.registry)
-        self.triggers = Triggers(state, fs.namespace, self.registry, self.events, Departures(state, settings))
+        recipients = Recipients(fs.namespace, fs.opens.downloads, self.registry)
+        self.triggers = Triggers(
+            state, fs.namespace, self.registry, self.events, Departures(state, settings), recipients
+        )
         self.block_events = BlockEvents(state, fs.namespace, self.events, self.triggers)
         self.move_budget = MoveBudget(state, settings, fs.namespace, self.registry, self.triggers)
-        self.queue_limit = QueueLimit(context, fs.namespace, self.registry, self.events, self.triggers.uploads)
-        fs.uploads.check_queues = self.queue_limit.check_upload
         audit.listener = self.triggers.recorded
         self.handlers = combine(
             self.registry,

@@ -21,7 +21,7 @@ from raftmft.core.rules.failures import failure_facts
 from raftmft.core.rules.file_lists import BASE
 from raftmft.core.rules.registry import COUNTS, Facts, StoredRule
 from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, all_actions, failure_spec
-from raftmft.core.rules.triggers import INSPECT, WITH_FILE
+from raftmft.core.rules.triggers import DOWNLOAD, INSPECT, WITH_FILE
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.base import FeatureKinds, change_warnings
 from raftmft.features.connections.endpoints import for_action
@@ -74,6 +74,7 @@ _CHECKED = {
     "warnings": [str],
     "next_run": (str, None),
     "command": str,
+    "results": str,
 }
 _TESTED = {"ok": bool, "text": str, "host_key": str, "member": str}
 _LIST = PagedList(
@@ -141,6 +142,7 @@ class RulesApi:
                         {
                             "facts": None,
                             "unmet": str,
+                            "reason": str,
                             "actions": [str],
                             "inputs": [str],
                             "on_failure": [str],
@@ -218,8 +220,6 @@ class RulesApi:
         await self._epoch.value(RuleSet(rule.name, json.dumps(spec), revision, call.actor))
         problems = [f"rule {rule.name}: {line}" for line in self._checker().diagnose(spec).problems]
         problems += await self._warnings_of_others(rule.name, spec)
-        if not rule.spec and "results" not in call.body:
-            problems += specs.recommendations(spec)
         return {
             "warnings": [*problems, *specs.warnings_of(spec, self._vault), *self._checker().warnings(rule.name, spec)]
         }
@@ -289,6 +289,7 @@ class RulesApi:
             "errors": [{"step": one.step, "field": one.field, "text": str(one)} for one in errors + draft.errors],
             "warnings": warnings,
             "next_run": iso_or_none(due),
+            "results": (specs.OPTIONAL | draft.spec)["results"] if draft.spec else "",
             "command": drafts.command_of(name, draft, is_new=is_new),
         }
 
@@ -326,6 +327,7 @@ class RulesApi:
             records = await self._reader.scan(lambda audit: audit.with_protocols(audit.page(wanted, 1)[0]))
             past = [
                 {**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
+                | {"session": record["session"] or 0}
                 for record in records
                 for trigger, facts in [machine.triggers.read(record)]
                 if trigger
@@ -352,8 +354,9 @@ class RulesApi:
     def _simulate(self, rule: StoredRule, past: Facts) -> dict[str, Any]:
         trigger, unmet = self._machine.triggers.heard_as(rule, past["event"], past)
         facts = placeholder_values(self._machine, rule.name, {**past, "event": trigger})
-        if unmet:
-            return {"facts": facts, "unmet": unmet, "actions": [], "inputs": []}
+        reason = self._objection(rule, past) if trigger == DOWNLOAD and not unmet else ""
+        if unmet or reason:
+            return {"facts": facts, "unmet": unmet or "recipient", "reason": reason, "actions": [], "inputs": []}
         lines = []
         files = {0: facts}
         steps = specs.inputs_of(rule.spec)
@@ -377,7 +380,13 @@ class RulesApi:
                     files[changed] = self._at(source, target_of(options["to"], now))
         except Failed as error:
             lines.append(f"fail: {error}")
-        return {"facts": facts, "unmet": "", "actions": lines, "inputs": _inputs(rule.spec)[: len(lines)]}
+        return {"facts": facts, "unmet": "", "reason": "", "actions": lines, "inputs": _inputs(rule.spec)[: len(lines)]}
+
+    def _objection(self, rule: StoredRule, past: Facts) -> str:
+        """A file's uploader is unknown once the rule has taken it, so an event of the same download settles this."""
+        query = "SELECT 1 FROM events WHERE state = 'done' AND version = ? AND json_extract(facts, '$.index') = ?"
+        has_run = self._machine.catalog.rows(query, rule.version, past["index"])
+        return "" if has_run else self._machine.triggers.recipients.objection(rule, past)
 
     def _at(self, facts: Facts, file: str) -> Facts:
         """Returns the facts of a file after a step has placed it at the path `file`."""

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from raftmft.core import commands as c
 from raftmft.core.command import RELEASE_0_7
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.options import QUEUE_KEY
 from raftmft.core.rules.backlog import Backlog, EventGroup, by_rule
 from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.events import WAITING
-from raftmft.core.options import QUEUE_KEY
 from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.uploads import RENAME, UPLOAD
 from raftmft.features.rules.destinations import HeldDestinations
@@ -122,7 +122,7 @@ def _held_events(groups: Sequence[EventGroup]) -> Iterator[AttentionEntry]:
 
 
 def _full_queues(machine: Machine) -> Iterator[AttentionEntry]:
-    full = machine.backlog.full(machine.options.get(QUEUE_KEY)) if machine.settings.level >= RELEASE_0_7 else {}
+    full = machine.backlog.full(machine.options.get(QUEUE_KEY)) if machine.settings.level >= RELEASE_0_7 else []
     if refusing := [name for name in full if {UPLOAD, RENAME} & set(triggers_of(machine.rules.all[name].spec))]:
         yield AttentionEntry(
             "full-queues",

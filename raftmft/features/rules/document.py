@@ -47,8 +47,8 @@ def plan_all(plan: ConfigPlan) -> None:
 
 def _plan_rule(plan: ConfigPlan, name: str, given: Fields) -> specs.Spec:
     fields = Rule.complete(given)
-    if "order" not in given:  # its default has changed, and a file that has not must leave its rules as they are
-        del fields["order"]
+    for field in {"order", "results"} - given.keys():
+        del fields[field]  # its default has changed, and a file that has not must leave its rules as they are
     present = plan.stored.rules.get(name)
     before = present.spec if present else {}
     wanted = {key: [_resolved(plan, Action.parse(line)) for line in fields[key]] for key in specs.ACTION_LISTS}
@@ -78,9 +78,6 @@ def _plan_rule(plan: ConfigPlan, name: str, given: Fields) -> specs.Spec:
                 f"rule {name}: action {step} ({one.action.name}) lacks its secrets, so {effect}; provide "
                 f"{sources} and apply again{retry}"
             )
-    if present is None and "results" not in given:
-        for line in specs.recommendations(spec):
-            plan.warn(f"rule {name}: {line}")
     check_no_rename_undone(plan, before, spec)
     if spec != before:
         words = differences(_shown(before or specs.DEFAULTS), _shown(spec), is_new=present is None)
@@ -156,6 +153,8 @@ def _exported(name: str, spec: specs.Spec) -> Fields:
     fields = without_defaults(spec, specs.DEFAULTS) | _action_lines(name, spec)
     if specs.default_order(spec["on"]) != specs.DEFAULTS["order"]:  # a new cluster would use that default
         fields.setdefault("order", specs.DEFAULTS["order"])
+    if specs.has_results(spec):
+        fields.setdefault("results", specs.DEFAULTS["results"])
     return fields
 
 

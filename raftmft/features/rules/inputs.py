@@ -34,6 +34,7 @@ TAKES_PRIVATE_RESULT_OF = {
     "copy": PRODUCERS,
 }
 TAKES_UNUSED_RESULT = ("move", "rename")
+_ON_SOURCE = ("copy", *TAKES_UNUSED_RESULT, "delete")
 Step = tuple[str, Options]
 
 
@@ -107,11 +108,27 @@ def passed_on(steps: Sequence[Step], inputs: Sequence[int]) -> set[int]:
     }
 
 
-def left_behind(steps: Sequence[Step]) -> list[int]:
-    """With visible results, the steps whose result another step uses, but none moves or deletes."""
-    inputs = input_steps(steps)
-    taken = {source for (name, _), source in zip(steps, inputs, strict=True) if name in ("move", "rename", "delete")}
-    return sorted(_used(steps, inputs) - taken - {0})
+def are_delivered(steps: Sequence[Step], results: Collection[int]) -> bool:
+    """Whether a later step delivers or converts one of these results. A copy or move does so only with file=result."""
+    return not _used(steps, _inputs_with_source(steps, results, _ON_SOURCE)).isdisjoint(results)
+
+
+def check_default(steps: Sequence[Step], results: Collection[int], are_private: bool, offset: int) -> None:
+    """Raises Invalid if the default would lose a result, or a copy or move might publish clear text by mistake."""
+    inputs = _inputs_with_source(steps, results, _ON_SOURCE)
+    if are_private and (lost := min(set(results) - _used(steps, inputs), default=0)):
+        advice = "no later step delivers its result, which would be private; add to= to keep it, or set --results"
+        raise Invalid(f"{steps[lost - 1][0]}: {advice}", "to", offset + lost)
+    for at, other in enumerate(_inputs_with_source(steps, results, ("delete",))):
+        if other != inputs[at] and (are_private or steps[other - 1][0] == "encrypt"):
+            advice = f"add file={SOURCE} for the source file, or file={RESULT} for the result of {steps[other - 1][0]}"
+            raise Invalid(f"{steps[at][0]}: {advice}", "file", offset + at + 1)
+
+
+def _inputs_with_source(steps: Sequence[Step], private: Collection[int], names: Collection[str]) -> list[int]:
+    """Like `input_steps`, if these actions get the source by default."""
+    chosen = [(name, {**given, "file": given["file"] or SOURCE} if name in names else given) for name, given in steps]
+    return input_steps(chosen, private)
 
 
 def is_unpacked(steps: Sequence[Step], inputs: Sequence[int], step: int) -> bool:

@@ -152,9 +152,10 @@ class Rule(Resource):
         "sender; default: sender for a new rule, and an existing rule keeps its order",
     )
     results: Annotated[Literal["visible", "private"], values.from_text(str.lower)] = Field(
-        "visible",
+        "private",
         description="whether a result without to= is stored beside its source, or is private to its event "
-        "and deleted when that ends; default: visible",
+        "and deleted when that ends; default: private if a later action delivers the result, and an existing rule "
+        "keeps its setting",
     )
     attempts: Annotated[int, Field(ge=1, le=10_000), values.READ_WHOLE] = Field(
         100, description="the maximum number of attempts for an action; default: 100"

@@ -13,15 +13,13 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.fields import USER
-from raftmft.core.identity.access.rights import READ, rights_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.server import stored_server
 from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.registry import without
 from raftmft.core.rules.store import all_actions, triggers_of
-from raftmft.core.rules.triggers import DOWNLOAD, FILE_LATE, FILE_MISSED, INSPECT, UPLOAD
+from raftmft.core.rules.triggers import FILE_LATE, FILE_MISSED, INSPECT, UPLOAD
 from raftmft.features.connections.problems import problems_of
 from raftmft.features.rules import references, specs
 from raftmft.features.rules.actions import command
@@ -110,13 +108,6 @@ class RuleChecker:
                 and not rules.unmet(without(other, "names"), facts)
                 and _takes_files(other.spec)
             ]
-        if DOWNLOAD in spec["on"] and _takes_files(spec) and not (spec["users"] or spec["groups"]):
-            lines += [
-                f"a download by anyone, including staff, takes a file out of a partner's directory in {folder}; "
-                "limit the rule to the partners with --group"
-                for folder in ([path[2:].partition("/")[0]] if path.startswith("/:") else spec["folders"])
-                if self._has_outboxes(folder)
-            ]
         if lacks_deadline(spec) and not reports_misses(
             (other.spec for other in rules.on(FILE_MISSED) if other.name != name), spec
         ):
@@ -129,12 +120,6 @@ class RuleChecker:
                     "temporary= and the directory in to= have no effect"
                 )
         return lines[:MAX_PROBLEMS]
-
-    def _has_outboxes(self, folder: str) -> bool:
-        """Returns whether users can download from directories of their own in the folder."""
-        catalog = self._machine.catalog
-        query = f"SELECT DISTINCT rights FROM grants WHERE folder = ? AND instr({catalog.subdirectory_column}, ?)"
-        return any(rights_of(rights) & READ for (rights,) in catalog.rows(query, folder, USER_PLACEHOLDER))
 
     def _forbidden(self, action: str, options: Mapping[str, str]) -> Iterator[str]:
         if action == "command" and self._settings is not None:

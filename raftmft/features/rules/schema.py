@@ -115,8 +115,8 @@ SHAPE = {
     "max_actions": int,
     "recommended": None,
 }
-RECOMMENDED = {"order": "sender", "results": "private"}
-"""What the editor suggests for a new rule. Results are visible by default, because scripts rely on their names."""
+RECOMMENDED = {"order": "sender"}
+"""What the editor suggests for a new rule."""
 
 
 def rule_schema() -> dict[str, Any]:

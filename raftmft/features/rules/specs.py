@@ -28,8 +28,8 @@ from raftmft.node.config.common.references import SecretReference, Values
 from raftmft.node.keys.vault import Sealer
 
 Spec = dict[str, Any]
-DEFAULTS: Spec = Rule.defaults() | {"order": "session"}
-"""The values of the fields that a stored rule lacks. A new rule gets its order from `default_order`."""
+DEFAULTS: Spec = Rule.defaults() | {"order": "session", "results": "visible"}
+"""The values of the fields that a stored rule lacks. For a new rule, see `default_order` and `default_results`."""
 OPTIONAL: Spec = {
     name: DEFAULTS[name]
     for name in (
@@ -115,6 +115,9 @@ async def assembled(
         ]
     actions = [Action.parse(action["line"]) for action in all_actions(spec)]
     check_rule(spec, actions)
+    is_chosen = "results" in fields or (before and (has_private_results(before) or has_results(before)))
+    if not is_chosen and has_results(spec):
+        spec["results"] = default_results(spec)
     if not is_restored:
         placeholders.check_no_new(before, spec)
     for name, default in OPTIONAL.items():
@@ -130,6 +133,20 @@ async def assembled(
 def default_order(triggers: Sequence[str]) -> str:
     """Returns the order of a new rule that names none."""
     return "sender" if has_senders(triggers) else "session"
+
+
+def has_results(spec: Spec) -> bool:
+    """Returns whether the field `results` has any effect on a rule."""
+    return any(private_steps(one | {"results": "private"}) for one in (spec, failure_spec(spec)))
+
+
+def default_results(spec: Spec) -> str:
+    """Returns the field `results` of a rule that gets its first result and does not name it. Raises ValueError."""
+    lists = [(_steps_of(one), private_steps(one | {"results": "private"})) for one in (spec, failure_spec(spec))]
+    are_private = any(inputs.are_delivered(*one) for one in lists)
+    for one, offset in zip(lists, (0, len(spec["actions"])), strict=True):
+        inputs.check_default(*one, are_private, offset)
+    return "private" if are_private else "visible"
 
 
 def _check_failure_inputs(spec: Spec) -> None:
@@ -197,20 +214,6 @@ def is_intermediate(spec: Spec, step: int) -> bool:
     if "/" in action.given.get("to", "") or action.given.get("exists") or action.given.get("overwrite"):
         return False
     return step in inputs.passed_on(_steps_of(spec), inputs_of(spec))
-
-
-def recommendations(spec: Spec) -> list[str]:
-    """Advice for a new rule: at most one line, about results that could be private."""
-    if has_private_results(spec):
-        return []
-    could_be_private = private_steps(spec | {"results": "private"})
-    steps = _steps_of(spec)
-    return [
-        f"step {step} ({steps[step - 1][0]}) leaves its result beside the source, where users and other rules see it; "
-        "unless they need it, use --results private"
-        for step in inputs.left_behind(steps)
-        if step in could_be_private
-    ][:1]
 
 
 def _steps_of(spec: Spec) -> list[inputs.Step]:

@@ -69,9 +69,12 @@ export const hasResult = (kinds, { kind, options }) => kinds[kind].has_result
 /** Whether a kind of action writes files that can be private. */
 export const isProducer = (kinds, name) => kinds.copy.takes_private_result_of.includes(name);
 
+/** Whether a step writes files that are private if the rule's results are. */
+export const mayBePrivate = (kinds, step) => !step.options.to && (step.kind === "unzip" || hasResult(kinds, step));
+
 /** For each card, the card whose result it works on, or null for the source file. As in features/rules/inputs.py. */
 export function producersOf(kinds, cards, arePrivate) {
-  const isPrivate = (card) => arePrivate && !card.options.to && (card.kind === "unzip" || hasResult(kinds, card));
+  const isPrivate = (card) => arePrivate && mayBePrivate(kinds, card);
   const writes = (card) => isPrivate(card) || hasResult(kinds, card);
   const found = cards.map(({ kind, options: { file } }, at) => {
     const earlier = cards.slice(0, at).filter(writes);

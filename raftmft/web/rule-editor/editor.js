@@ -9,7 +9,8 @@ import { command, errorNotice, href, text, when } from "../widgets.js";
 import { Actions } from "./actions.js";
 import { Bound } from "./bound.js";
 import {
-  bodyOf, changedFields, FIELDS, fieldsOf, haveStepsChanged, INSPECT, LISTS, newCard, SCHEDULE, STEP_LISTS, stepOf,
+  bodyOf, changedFields, FIELDS, fieldsOf, haveStepsChanged, INSPECT, LISTS, mayBePrivate, newCard, SCHEDULE,
+  STEP_LISTS, stepOf,
 } from "./draft.js";
 
 const W = T.ruleEditor;
@@ -61,9 +62,12 @@ async function checked({ name, rule, changes, cards }, signal) {
 
 function Editor({ schema, rule, onReload }) {
   const form = useRef();
-  // A new rule always names its order, because the default depends on the triggers.
+  // A new rule always names its order, because the default depends on the triggers. The server chooses `results`.
+  const kinds = Object.fromEntries(schema.kinds.map((kind) => [kind.name, kind]));
+  const isChosen = rule?.results === "private"
+    || STEP_LISTS.some((list) => rule?.[list]?.some((step) => mayBePrivate(kinds, step)));
   const [initial] = useState(() => ({
-    ...fieldsOf(rule, schema), ...(!rule && schema.recommended?.order && { order: "" }),
+    ...fieldsOf(rule, schema), ...(!rule && schema.recommended?.order && { order: "" }), ...(!isChosen && { results: "" }),
   }));
   const [start] = useState(() => ({ ...initial, ...(!rule && schema.recommended) }));
   const [fields, setFields] = useState(start);
@@ -157,12 +161,14 @@ function Editor({ schema, rule, onReload }) {
       <div>${content}</div>
     </section>`;
   const grid = (...content) => html`<div class="fields">${content}</div>`;
-  const choice = (field) =>
-    bound(field, Input, { choices: Object.keys(W.choices[field]), words: (value) => W.choices[field][value] });
+  const choice = (field) => bound(field, Input, {
+    choices: Object.keys(W.choices[field]).filter((one) => one || !isChosen), words: (value) => W.choices[field][value],
+  });
   const actions = (list, field, more) => html`
     <${Actions} schema=${schema} cards=${cards[list]} on=${fields.on} rule=${draft.name}
       setCards=${(change) => setCards((now) => ({ ...now, [list]: change(now[list]) }))}
-      arePrivate=${fields.results === "private"} errorsOf=${({ id }) => errors.filter(({ card }) => card === id)}
+      arePrivate=${(fields.results || verdict.results) !== "visible"}
+      errorsOf=${({ id }) => errors.filter(({ card }) => card === id)}
       error=${errorOf(field) && W.reworded(errorOf(field))} ...${more} />`;
   const inspects = fields.on.includes(INSPECT);
   const isValid = verdict.command && !verdict.errors.length;

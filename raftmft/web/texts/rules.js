@@ -72,7 +72,8 @@ export const RULES = {
     },
     choices: {
       order: { sender: "All events of a sender", session: "The events of one session" },
-      results: { private: "Private, deleted when the event ends", visible: "Stored beside the source file" },
+      results: { "": "Private if a later action delivers them", private: "Private, deleted when the event ends",
+        visible: "Stored beside the source file" },
     },
     schedules: () => ["*/15 * * * *", "0 * * * *", `0 6 * * * ${zone()}`, `30 6 * * mon-fri ${zone()}`],
     most: { attempts: 10_000, parallel: 64 },

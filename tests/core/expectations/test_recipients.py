@@ -1,4 +1,4 @@
-"""A file in a partner's own directory counts as collected only when that partner downloads it."""
+"""A file in a partner's own directory is collected, for expectations and rules, only by that partner's download."""
 
 import pytest
 
@@ -125,3 +125,62 @@ async def test_a_visitor_does_not_collect_what_a_rule_has_delivered_to_a_home(x)
     assert x.arrived() == 1
     x.download("invoice", x.acme)
     assert x.arrived() == 0
+
+
+def download_rule(x, line="delete", **conditions):
+    x.rule(on=["download"], actions=[{"line": line}], **conditions)
+
+
+def downloaders(x):
+    return [event.facts["user"] for event in x.machine.events.page(rule="r")][::-1]
+
+
+@pytest.mark.parametrize(
+    ("line", "conditions", "users"),
+    [
+        ("delete", {}, ["acme"]),
+        ("move to=/:g/", {"groups": ["all", "partners"]}, ["acme"]),
+        ("delete", {"groups": ["staff"]}, ["bob"]),
+        ("delete", {"users": ["ann"]}, ["ann"]),
+        ("webhook url=x", {}, ["ann", "bob", "bob", "acme"]),
+    ],
+)
+def test_a_rule_takes_a_file_only_after_the_download_that_it_is_meant_for(x, line, conditions, users):
+    grant(x, "read-only")
+    x.do("add group staff")
+    x.do("set user bob", groups=["all", "staff"])
+    download_rule(x, line, **conditions)
+    x.upload("f/acme/invoice")
+    x.leave_alone()
+    for session in (x.ann, x.bob, visit(x, "bob", x.bob, "f/acme/invoice")):
+        x.download("f/acme/invoice", session)
+    x.download("own/invoice", x.acme)
+    assert downloaders(x) == users
+
+
+def test_a_rule_acts_when_staff_collect_a_partners_upload_but_not_when_the_partner_checks_it(x):
+    grant(x)
+    download_rule(x)
+    x.upload("own/report", session=x.acme)
+    x.download("own/report", x.acme)
+    x.download("f/acme/report", x.bob)
+    assert downloaders(x) == ["bob"]
+
+
+def test_a_rule_acts_when_staff_collect_the_result_of_a_partners_upload(x):
+    grant(x)
+    x.rule("copier")
+    download_rule(x)
+    x.upload("own/report", session=x.acme)
+    x.act(1, "copy", "/:f/acme/copy")
+    x.download("f/acme/copy", x.bob)
+    assert downloaders(x) == ["bob"]
+
+
+def test_a_rule_acts_when_a_user_downloads_its_own_upload_from_its_home(x):
+    download_rule(x)
+    x.upload("report")
+    x.leave_alone()
+    x.download("report", visit(x, "ann", x.ann, "report"))
+    x.download("report", x.ann)
+    assert downloaders(x) == ["ann"]

@@ -15,7 +15,7 @@ from tests.support.core.machine_world import open_machine
 PUBLISH = (
     "pulls.uploads fs.resumable links.visitors rules.actions.senders inspection.verdicts rules.triggers fs.publish"
 )
-RENAME = "identity.subdirectories rules.queue_limit rules.move_budget rules.actions.senders inspection.guards"
+RENAME = "identity.subdirectories rules.actions.queue_limit rules.move_budget rules.actions.senders inspection.guards"
 WRAPPED = {
     c.AcmeAccountSave: "acme.orders acme.orders",
     c.AcmeAssign: "acme.orders acme.orders",
@@ -39,12 +39,12 @@ WRAPPED = {
     c.ConnectionUsed: "connections.outages connections.registry",
     c.EndUpload: "rules.triggers fs.uploads",
     c.EventAttempt: "connections.registry rules.attempts",
-    c.EventEntry: "rules.queue_limit rules.actions.files",
-    c.EventFileAttempt: "rules.queue_limit rules.actions.files",
+    c.EventEntry: "rules.actions.queue_limit rules.actions.files",
+    c.EventFileAttempt: "rules.actions.queue_limit rules.actions.files",
     c.EventRetry: "connections.outages rules.events",
     c.EventsTake: "connections.outages rules.events",
     c.FtpLogin: "identity.subdirectories identity.sessions",
-    c.Link: "identity.subdirectories rules.queue_limit inspection.guards fs.name_changes",
+    c.Link: "identity.subdirectories rules.actions.queue_limit inspection.guards fs.name_changes",
     c.Login: "identity.subdirectories identity.sessions",
     c.MailServerSet: "connections.outages mail.server",
     c.Mkdir: "pulls.uploads identity.subdirectories fs.name_changes",

@@ -163,7 +163,7 @@ def test_a_chain_delivers_once_and_each_rule_gets_the_content_that_it_had(site):
 
 def test_an_encrypted_resend_fails_instead_of_waiting_if_the_name_is_taken(site, gpg, tmp_path):
     (tmp_path / "public").write_bytes(gpg("-a --export"))
-    site.rule("r", f"encrypt key=@{tmp_path}/public", site.push)
+    site.rule("r", f"encrypt key=@{tmp_path}/public", site.push, options="--results visible")
     transfer = site.put({"a": b"clear"})
     site.resend(transfer, state="failed")
     failed = site.events()[-1]

@@ -152,19 +152,3 @@ async def test_a_long_rule_continues_in_further_records(w):
     heads, parts = zip(*(record.split(": ", 1) for record in records(w)), strict=True)
     assert heads == tuple(f"rule add r (part {n} of 3)" for n in (1, 2, 3)) and max(map(len, records(w))) <= MAX_TEXT
     assert "".join(parts).endswith(f"users={','.join(users)}; action 1: delete")
-
-
-@pytest.mark.parametrize(
-    ("rights", "conditions", "is_warned"),
-    [
-        ("read,list", {"folders": ["in"]}, True),
-        ("read,list", {"folders": ["in"], "groups": ["a"]}, False),
-        ("write", {"folders": ["in"]}, False),
-    ],
-)
-async def test_a_rule_that_deletes_a_partners_file_after_anyones_download_gets_a_warning(
-    w, rights, conditions, is_warned
-):
-    grant = {"folder": "in", "at": "/out", "path": "/", "rights": rights, "subdirectory": "/{user}"}
-    w.ok(Arrange(encode([Change("grant", "group", "a", grant)])))
-    assert any("including staff" in line for line in await add(w, on=["download"], **conditions)) == is_warned

@@ -84,7 +84,7 @@ async def test_a_failed_file_stops_only_the_markers_after_it(node):
     ],
 )
 async def test_each_file_of_a_name_is_delivered_under_the_same_names(node, actions, wrap):
-    await node.rule(*actions, names="in.csv")
+    await node.rule(*actions, names="in.csv", results="visible")
     listings = []
     for day in (b"monday\n", b"tuesday\n", b"wednesday\n"):
         assert (await send(node, wrap(day))).state == "done"
@@ -106,7 +106,7 @@ async def test_each_file_of_a_name_is_delivered_under_the_same_names(node, actio
     ],
 )
 async def test_a_result_that_someone_may_collect_is_not_replaced(node, actions):
-    await node.rule(*actions, names="in.csv")
+    await node.rule(*actions, names="in.csv", results="visible")
     await send(node, b"monday\n")
     assert "exists; remove it" in (await send(node, b"tuesday\n")).error
     assert b"monday\r\n" in node.files().values()
@@ -122,7 +122,7 @@ async def test_a_result_from_before_the_rule_had_a_push_is_not_replaced(node):
 @pytest.mark.parametrize("change", ["overwritten", "being written", "another result", "in a batch"])
 async def test_a_file_that_others_have_changed_or_need_is_not_replaced(node, change):
     path = (RESULT.encode(),)
-    await node.rule(CONVERT, PUSH, names="in.csv,other.csv")
+    await node.rule(CONVERT, PUSH, names="in.csv,other.csv", results="visible")
     if change == "in a batch":
         await node.rule("zip", name="pack", names=RESULT, batch_marker="*.done")
     await send(node, b"monday\n")
@@ -139,8 +139,8 @@ async def test_a_file_that_others_have_changed_or_need_is_not_replaced(node, cha
 
 
 async def test_two_rules_with_one_result_name_take_turns(node):
-    await node.rule(CONVERT, f"{PUSH} to=first", names="in.csv")
-    await node.rule("convert newline=lf", f"{PUSH} to=second", name="s", names="in.csv")
+    await node.rule(CONVERT, f"{PUSH} to=first", names="in.csv", results="visible")
+    await node.rule("convert newline=lf", f"{PUSH} to=second", name="s", names="in.csv", results="visible")
     node.refused = {"first"}
     node.is_final = False
     node.upload(b"in.csv", b"monday\n")
@@ -153,7 +153,7 @@ async def test_two_rules_with_one_result_name_take_turns(node):
 
 @pytest.mark.parametrize("is_dropped", [False, True])
 async def test_an_undelivered_result_is_not_lost(node, is_dropped):
-    await node.rule(CONVERT, PUSH, "delete", names="in.csv")
+    await node.rule(CONVERT, PUSH, "delete", names="in.csv", results="visible")
     node.refused = {RESULT}
     assert (await send(node, b"monday\n")).state == "failed"
     if is_dropped:
@@ -167,7 +167,7 @@ async def test_an_undelivered_result_is_not_lost(node, is_dropped):
 
 async def test_retention_applies_to_a_replaced_result(node):
     node.ok(c.RetentionSet("/ann", trash_s=3600))
-    await node.rule(CONVERT, PUSH, names="in.csv")
+    await node.rule(CONVERT, PUSH, names="in.csv", results="visible")
     await send(node, b"monday\n")
     await send(node, b"tuesday\n")
     assert b"monday\r\n" in trash(node)
@@ -180,7 +180,7 @@ async def test_retention_applies_to_a_replaced_result(node):
 
 async def test_a_replaced_result_frees_its_quota_and_its_row(node):
     node.set(max_files=2)
-    await node.rule(CONVERT, PUSH, "delete", names="in.csv")
+    await node.rule(CONVERT, PUSH, "delete", names="in.csv", results="visible")
     for day in (b"monday\n", b"tuesday\n"):
         assert (await send(node, day)).state == "done"
     assert len(node.machine.catalog.rows("SELECT * FROM intermediates")) == 1
@@ -188,7 +188,7 @@ async def test_a_replaced_result_frees_its_quota_and_its_row(node):
 
 @pytest.mark.parametrize("node", [AUTOMATION], indirect=True)
 async def test_a_step_whose_result_an_old_level_did_not_record_runs_again_and_the_source_is_not_sent(node):
-    await node.rule(CONVERT, PUSH, order="session")
+    await node.rule(CONVERT, PUSH, order="session", results="visible")
     node.upload(b"in.csv", b"monday\n")
     node.ok(c.EventStep(1, 0))
     node.rise()
@@ -198,7 +198,7 @@ async def test_a_step_whose_result_an_old_level_did_not_record_runs_again_and_th
 
 @pytest.mark.parametrize("node", [RELEASE_0_5], indirect=True)
 async def test_an_event_that_is_stuck_at_level_14_continues_after_the_upgrade(node, monkeypatch):
-    await node.rule(CONVERT, PUSH, "delete", names="in.csv")
+    await node.rule(CONVERT, PUSH, "delete", names="in.csv", results="visible")
     with monkeypatch.context() as old_release:
         old_release.setattr("raftmft.features.rules.specs.is_intermediate", lambda spec, step: False)
         await send(node, b"monday\n")
@@ -209,21 +209,40 @@ async def test_an_event_that_is_stuck_at_level_14_continues_after_the_upgrade(no
 
 
 @pytest.mark.parametrize(
-    ("actions", "fields", "lines"),
+    ("actions", "results"),
     [
-        ([CONVERT, "zip", PUSH], {}, 1),
-        ([CONVERT, "command run=/bin/cat"], {}, 1),
-        ([CONVERT, PUSH], {"results": "private"}, 0),
-        ([CONVERT, PUSH], {"results": "visible"}, 0),
-        ([CONVERT, PUSH, "delete file=result"], {}, 0),
-        ([f"{CONVERT} to=out/", PUSH], {}, 0),
-        ([CONVERT, "delete"], {}, 0),
+        ([CONVERT, "zip", PUSH, "delete"], "private"),
+        ([CONVERT, PUSH, "move to=sent/"], "private"),
+        ([CONVERT, "copy to=out/ file=result"], "private"),
+        (["unzip", PUSH], "private"),
+        (["unzip", "delete"], "visible"),
+        ([CONVERT], "visible"),
+        ([CONVERT, "copy to=archive/"], "visible"),
+        ([CONVERT, "move to=archive/"], "visible"),
     ],
 )
-async def test_private_results_are_recommended_once_for_a_new_rule(node, actions, fields, lines):
-    added = await node.rule(*actions, **fields)
-    changed = await node.api.do("PATCH", f"{RULES}/r", {"note": "changed"})
-    assert sum("--results private" in line for line in added["warnings"] + changed["warnings"]) == lines
+async def test_results_are_private_by_default_if_a_later_action_delivers_them(node, actions, results):
+    await node.rule(*actions)
+    assert (await node.api.get(f"{RULES}/r"))["results"] == results
+
+
+@pytest.mark.parametrize(
+    ("actions", "advice"),
+    [([CONVERT, PUSH, "copy to=archive/"], "copy: add file=source"), ([CONVERT, PUSH, "zip"], "zip: no later step")],
+)
+async def test_the_default_neither_publishes_nor_loses_a_result(node, actions, advice):
+    with pytest.raises(AssertionError, match=advice):
+        await node.rule(*actions)
+
+
+@pytest.mark.parametrize(
+    ("actions", "fields", "results"),
+    [([CONVERT, PUSH], {"results": "visible"}, "visible"), (["zip"], {}, "visible"), ([PUSH], {}, "private")],
+)
+async def test_a_changed_rule_keeps_its_setting_unless_it_gets_its_first_result(node, actions, fields, results):
+    await node.rule(*actions, **fields)
+    await node.api.do("PATCH", f"{RULES}/r", {"actions": ["zip", PUSH]})
+    assert (await node.api.get(f"{RULES}/r"))["results"] == results
 
 
 async def test_the_entries_of_a_zip_have_distinct_names_without_control_characters(node):

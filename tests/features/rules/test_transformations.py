@@ -234,7 +234,7 @@ async def test_all_files_are_inspected_once_before_any_is_published(node, monkey
 
 
 async def test_conversions_pass_their_results_on_and_do_not_trigger_their_own_rule(node):
-    await node.rule("command run=/bin/gzip to={{name}}.gz", "zip", "unzip to=out")
+    await node.rule("command run=/bin/gzip to={{name}}.gz", "zip", "unzip to=out", results="visible")
     node.upload(b"\xc3\xa4.csv", b"data")
     assert (await node.attempt()).state == "done" and node.events_of("r") == ["/ann/ä.csv"]
     files = node.files()
@@ -280,13 +280,13 @@ async def test_a_rule_that_could_not_work_is_refused(node, on, actions, says):
 
 
 async def test_a_step_that_would_send_the_archive_instead_of_its_files_gets_a_warning(node):
-    [warning] = (await node.rule("unzip", "command run=/bin/true", "delete"))["warnings"]
+    [warning] = (await node.rule("unzip", "command run=/bin/true", "delete", results="visible"))["warnings"]
     assert warning.startswith("step 2 (command) does not get the unpacked files")
 
 
 async def test_converted_text_is_a_result_and_a_fault_publishes_nothing(tmp_path):
     node = Node(tmp_path)
-    await node.rule("convert charset=ibm273 newline=nl", "zip to=out.zip")
+    await node.rule("convert charset=ibm273 newline=nl", "zip to=out.zip", results="visible")
     node.upload(b"bad.txt", b"a\n" * 50_000 + "€".encode())
     event = await node.attempt()
     assert event.state == "failed" and "line 50001, column 1 (byte offset 100000)" in event.error

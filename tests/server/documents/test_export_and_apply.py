@@ -475,12 +475,28 @@ async def test_a_file_without_an_order_gives_new_rules_that_of_the_sender_and_ch
     rule = {"on": ["upload"], "actions": ["zip", "copy to=out/ file=result"]}
     await cluster.apply_file(yaml.safe_dump({"rules": {"old": rule | {"order": "session"}}}))
     file = yaml.safe_dump({"rules": {"old": rule, "new": rule}})
-    (warning,) = (await cluster.apply_file(file))["warnings"]
-    assert warning.startswith("rule new: ") and "--results private" in warning
+    await cluster.apply_file(file)
     assert orders(cluster) == ["session", "sender"] and (await cluster.apply_file(file))["changes"] == []
     other = Cluster(tmp_path_factory.mktemp("other"))
     await other.apply_file(await cluster.export())
     assert orders(other) == ["session", "sender"]
+
+
+async def test_a_file_without_results_gives_new_rules_private_ones_and_changes_no_other(
+    cluster: Cluster, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    def results(site: Cluster) -> list[str]:
+        return [site.machine.rules.all[name].spec.get("results", "visible") for name in ("old", "new")]
+
+    rule = {"on": ["upload"], "actions": ["zip", "copy to=out/ file=result"]}
+    await cluster.apply_file(yaml.safe_dump({"rules": {"old": rule | {"results": "visible"}}}))
+    file = yaml.safe_dump({"rules": {"old": rule, "new": rule}})
+    await cluster.apply_file(file)
+    assert results(cluster) == ["visible", "private"]
+    assert (await cluster.apply_file(file))["changes"] == []
+    other = Cluster(tmp_path_factory.mktemp("other"))
+    await other.apply_file(await cluster.export())
+    assert results(other) == ["visible", "private"]
 
 
 async def test_a_rule_that_transforms_files_is_exported_as_it_was_applied(cluster: Cluster) -> None:

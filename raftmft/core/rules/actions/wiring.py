@@ -5,6 +5,7 @@ from __future__ import annotations
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.rules.actions.files import FileActions
+from raftmft.core.rules.actions.queue_limit import QueueLimit
 from raftmft.core.rules.actions.senders import Senders
 from raftmft.core.rules.actions.targets import Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
@@ -52,4 +53,7 @@ class ActionsDomain:
             audit,
             self.skips,
         )
+        self.queue_limit = QueueLimit(context, fs.namespace, rules.registry, rules.events, rules.triggers.uploads)
+        fs.uploads.check_queues = self.queue_limit.check_upload
+        rules.triggers.recipients.sender_at = self.deliveries.sender_at
         self.handlers = combine(self.tombstones, self.senders, self.file_actions, self.skips, self.claims)

@@ -146,6 +146,13 @@ class Deliveries:
             DeliveryRecord(place, version if is_uploaded else 0, 0, 0, size, version=version),
         )
 
+    def sender_at(self, location: str) -> tuple[str, int]:
+        """Returns the user who has created a file, or "" if a rule has delivered it, and the ID of its sender."""
+        if (record := self.current(location)) is None or record.event:
+            return "", record.sender if record else 0
+        query = "SELECT u.name, u.uid FROM inodes JOIN users u ON u.uid = gid WHERE version = ? AND version > 0"
+        return self._state.db.execute(query, (record.version,)).fetchone() or ("", 0)
+
     def arrival_at(self, location: str) -> int:
         """Returns the arrival of the file at a location, its version if that is unknown, or 0 if there is no file."""
         if (record := self.current(location)) is None:
