@@ -161,7 +161,7 @@ def test_a_file_is_deleted_only_after_a_complete_download(shared_cluster, tmp_pa
     cluster = shared_cluster
     data = os.urandom(60_000)
     folder(cluster, "out")
-    cluster.run("rule", "add", "fetched", "--on", "download", "--folder", "out", "--do", "delete")
+    cluster.run("rule", "add", "fetched", "--on", "download", "--folder", "out", "--user", "demo", "--do", "delete")
     cluster.settle()
 
     def outcomes():

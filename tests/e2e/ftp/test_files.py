@@ -45,7 +45,7 @@ def cluster(module_clusters):
         cluster.run("folder", "add", folder, *options)
         cluster.run("folder", "grant", folder, "--user", "demo", "--rights", rights)
     cluster.run("rule", "add", "take", "--on", "upload", "--folder", "box", "--do", "move to=/:work/")
-    cluster.run("rule", "add", "collect", "--on", "download", "--folder", "out", "--do", "delete")
+    cluster.run("rule", "add", "collect", "--on", "download", "--folder", "out", "--user", "demo", "--do", "delete")
     cluster.settle()
     relay(cluster, "n2", "n3")
     relay(cluster, "n3", "n2")

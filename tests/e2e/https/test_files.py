@@ -310,7 +310,7 @@ def test_an_unfinished_file_is_marked_and_left_out_of_a_directorys_zip(one):
 
 
 def test_a_rule_deletes_only_what_the_client_has_received(cluster, one):
-    cluster.run("rule", "add", "collect", "--on", "download", "--folder", "out", "--do", "delete")
+    cluster.run("rule", "add", "collect", "--on", "download", "--folder", "out", "--user", "demo", "--do", "delete")
     for name in ("file", "d/first", "d/second"):
         one.put(f"/files/out/{name}?parents", data=BIG[:160_000])
     for line, path, read in (
