@@ -274,7 +274,8 @@ def forget(client: Client, output: str, name: str, path: str) -> None:
     it is still on the server, the next run fetches it as a new upload, which triggers rules again.
     """
     value = client.call("POST", f"{route_of(name)}/forget", {"path": path})
-    say(output, value, one_line(f"job {name} has forgotten {path}, and takes it again if it is still on the server"))
+    effect = "if it is still on the server, the job takes it again, and rules deliver it again"
+    say(output, value, one_line(f"job {name} has forgotten {path}; {effect}"))
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft job acknowledge statements")

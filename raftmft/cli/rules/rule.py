@@ -342,8 +342,9 @@ def test(
 def run(client: Client, output: str, name: str, path: str, dry_run: bool, resume: str) -> None:
     """Run a rule on existing files.
 
-    The rule NAME gets each file at or below PATH (/:FOLDER/path or /USER/path) that meets its conditions, even if it
-    has handled that file before. Files run in the order of their arrival, and markers last. The command returns when
+    The rule NAME gets each file at or below PATH (/:FOLDER/path or /USER/path) that meets its conditions, unless it
+    or a rule with the same destination has delivered that file; use 'raftmft transfer resend' for those. If that is not
+    known, the file's event is held. Files run in the order of their arrival, and markers last. The command returns when
     all are queued. It fills at most half of the rule's queue, and stops after five minutes without space.
 
     It skips symbolic links, unfinished files and their directory's markers, files written after the start, and what the
@@ -353,15 +354,21 @@ def run(client: Client, output: str, name: str, path: str, dry_run: bool, resume
     """
     files = list(_run_pages(client, name, {"path": path, "dry_run": dry_run, "resume": resume}))
     queued = sum(not one["skipped"] for one in files)
-    exit_if_json(output, {"dry_run": dry_run, "queued": queued, "skipped": len(files) - queued, "files": files})
+    skipped = len(files) - queued
+    delivered = sum(one.get("delivered", False) for one in files)
+    exit_if_json(
+        output, {"dry_run": dry_run, "queued": queued, "skipped": skipped, "delivered": delivered, "files": files}
+    )
     for one in files:
         if one["skipped"] or dry_run:
             click.echo(one_line(("skipped {path}: {skipped}" if one["skipped"] else "would run {path}").format(**one)))
-    counts = f"{counted(queued, 'file')} {'would be ' * dry_run}queued, {len(files) - queued} skipped"
+    counts = f"{counted(queued, 'file')} {'would be ' * dry_run}queued, {skipped} skipped"
+    if delivered:
+        counts += f" ({delivered} already delivered, which only raftmft transfer resend repeats)"
     click.echo(f"{counts}; nothing was changed" if dry_run else f"{counts}; see raftmft event list --rule {name}")
 
 
-def _run_pages(client: Client, name: str, body: dict[str, Any]) -> Iterator[dict[str, str]]:
+def _run_pages(client: Client, name: str, body: dict[str, Any]) -> Iterator[dict[str, Any]]:
     advanced_s = time.monotonic()
     if not body["resume"] and not body["dry_run"]:
         body["resume"] = client.call("POST", f"{_route(name)}/run", body | {"resume": "new"})["next"]

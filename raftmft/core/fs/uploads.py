@@ -90,6 +90,8 @@ class Uploads:
         self._namespace = namespace
         self._partials = partials
         self._audit = audit
+        self.on_copy_end: Callable[[int], None] = lambda upload: None
+        """Is called with the ID of an upload that has ended, at least if it had sources."""
         self._transient: Upload | None = None
         self.check_queues: Callable[[Principal, int, bytes, int | None], None] = lambda who, parent, name, size: None
         """Raises Refuse if a rule could not take a file of this name; see rules/actions/queue_limit.py."""
@@ -686,3 +688,4 @@ class Uploads:
         self._namespace.fresh.blocks.upload_ended(upload)
         if self._state.cache.may_have_rows["sources"]:
             db.execute("DELETE FROM sources WHERE upload = ?", (upload,))
+            self.on_copy_end(upload)

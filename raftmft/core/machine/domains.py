@@ -124,7 +124,7 @@ class Domains:
         verdicts = inspection.verdicts
         self.batches = wire_batches(context, fs, rules, verdicts)
         actions = ActionsDomain(context, fs, rules, inspection)
-        self.rule_runs = Runs(context, fs, rules, actions.deliveries, self.batches.store)
+        self.rule_runs = Runs(context, fs, rules, actions.deliveries, actions.repeats, self.batches.store)
         self.resends = Resends(context, fs, rules, self.rule_runs, trash, self.batches.store)
         self.unrenamed = UnrenamedUploads(context, fs.namespace, rules, self.rule_runs, self.expectations.store)
         identity.sessions.on_end.append(self.unrenamed.session_ended)
@@ -150,7 +150,14 @@ class Domains:
         self.share_links = ShareLinksDomain(context, fs, identity, self.mail, verdicts, trash)
         self.sendings = SendingsDomain(context, fs, verdicts, self.share_links)
         self._pulls = PullsDomain(
-            context, fs, self.resumable, verdicts, members.registry, identity.sessions, self.connections
+            context,
+            fs,
+            self.resumable,
+            verdicts,
+            members.registry,
+            identity.sessions,
+            self.connections,
+            actions.repeats,
         )
         self.pulls = self._pulls.store
         discards = Discards(context, fs, self.resumable, verdicts.withdraw)
@@ -296,6 +303,7 @@ class Domains:
         self.file_actions = actions.file_actions
         self.deliveries = actions.deliveries
         self.skips = actions.skips
+        self.repeats = actions.repeats
         self.claims = actions.claims
 
     def _layers(

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, Handlers
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, Handlers
 from raftmft.core.connections.registry import Connections
 from raftmft.core.connections.store import StoredConnection, only_sends
 from raftmft.core.identity.access.profiles import Profiles
@@ -44,6 +44,8 @@ MAX_JOBS = 100_000
 MAX_JOBS_BELOW_13 = 1000
 MAX_JOBS_PER_CONNECTION = 1000
 """The jobs of one connection may share remote files, so the removal of a file visits all of them."""
+MAX_REMOVED_JOBS = 10_000
+"""This many removed jobs keep their records for a successor."""
 MAX_ENDED_RUNS = 50
 """The length of each job's history."""
 MAX_ATTEMPTS = 20
@@ -129,9 +131,10 @@ class PullJobs:
         if command.base:
             return self._change(self._store.require(command.name), settings, command)
         self._check_new(command.name)
-        number = self._settings.get(LAST_JOB, 0) + 1
+        last = self._settings.get(LAST_JOB, 0)
+        number = self._store.predecessor(command.name, settings) or last + 1
         self._index(number, settings)
-        self._settings.put(LAST_JOB, number)
+        self._settings.put(LAST_JOB, max(last, number))
         self._store.rows(
             "INSERT INTO pull_jobs (id, name, version, settings, uid, added_ms, due_ms, location) "
             "VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6, ?7)",
@@ -143,6 +146,15 @@ class PullJobs:
             self._settings.schedule_ms,
             command.location or self._location_of(settings),
         )
+        if number <= last:
+            self._store.rows(
+                "UPDATE pull_jobs SET (records, restored_ms, is_catching_up) = (SELECT records, restored_ms, "
+                "is_catching_up FROM removed_pull_jobs WHERE id = ?1) WHERE id = ?1",
+                number,
+            )
+            self._store.rows("DELETE FROM removed_pull_jobs WHERE id = ?", number)
+        elif self._settings.level >= RELEASE_0_7 and self._settings.is_paused:  # the lost cluster may have had it
+            self._update(self._store.require(command.name), restored_ms=self._state.now_ms, is_catching_up=1)
         return {}
 
     def _index(self, job: int, settings: JobSettings) -> None:
@@ -224,11 +236,28 @@ class PullJobs:
         self._cancel_run(job, "the job was removed", command.actor)
         self._records.abandon(job, self._store.partials(job), "the job was removed")
         self._store.rows("DELETE FROM pull_runs WHERE job = ?", job.id)
+        if job.records and self._settings.level >= RELEASE_0_7:
+            self._keep_records(job)
+        else:
+            self._store.lookup.put(str(job.id), [REMOVED_JOB])
         self._store.rows("DELETE FROM pull_jobs WHERE id = ?", job.id)
-        self._store.lookup.put(str(job.id), [REMOVED_JOB])
         self._records.sweep()
         self._audit.admin(f"job remove {job.name}", actor=command.actor)
         return {}
+
+    def _keep_records(self, job: StoredPullJob) -> None:
+        settings = job.settings
+        self._store.lookup.put(str(job.id))
+        self._store.rows(
+            "INSERT INTO removed_pull_jobs SELECT id, name, ?, ?, ?, ?, records, restored_ms, is_catching_up "
+            "FROM pull_jobs WHERE id = ?",
+            *(settings.connection, settings.source_path, settings.patterns, self._state.index, job.id),
+        )
+        for (oldest,) in self._store.rows(
+            "SELECT id FROM removed_pull_jobs ORDER BY removed_at DESC, id DESC LIMIT 1 OFFSET ?", MAX_REMOVED_JOBS
+        ):
+            self._store.rows("DELETE FROM removed_pull_jobs WHERE id = ?", oldest)
+            self._store.lookup.put(str(oldest), [REMOVED_JOB])
 
     def _forget(self, command: PullForget) -> Value:
         job = self._store.require(command.job)
@@ -289,6 +318,10 @@ class PullJobs:
         # While the state's time stands still, records are 1 ms later than the previous restore (records.py).
         restored = "max(?, restored_ms + 1)" if self._settings.level >= RELEASE_0_5 else "?"
         self._store.rows(f"UPDATE pull_jobs SET restored_ms = {restored}, retry_ms = 0", self._state.now_ms)
+        for table in ("pull_jobs", "removed_pull_jobs") if self._settings.level >= RELEASE_0_7 else ():
+            self._store.rows(
+                f"UPDATE {table} SET is_catching_up = 1, restored_ms = max(restored_ms, ?)", self._state.now_ms
+            )
 
     def _begin(self, command: PullBegin) -> Value:
         state = self._state
@@ -373,6 +406,8 @@ class PullJobs:
             self._update(job, error=error, failed_runs=job.failed_runs + 1, failures=job.failures + 1)
         else:
             self._update(job, error="", failed_runs=0, succeeded_ms=now_ms)
+            if self._settings.level >= RELEASE_0_7 and not self._store.is_behind(job):
+                self._update(job, is_catching_up=0)
         is_refused = self._settings.level >= RELEASE_0_6 and self._store.rows(
             "SELECT 1 FROM destinations WHERE name = ? AND result = ?", CONNECTION + job.settings.connection, REFUSED
         )

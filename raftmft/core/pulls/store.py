@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_7
 from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.inspection.pending import NOWHERE
 from raftmft.core.lookups import Key, Lookup, key_of
@@ -18,14 +18,17 @@ from raftmft.core.pulls.files import (
     EXISTING,
     HELD,
     LOST,
+    MAX_ZONE_SHIFT_S,
+    OUTSTANDING,
     READ,
     READY,
     REMOVED,
     TAKEN,
     WAITING,
     FileRecord,
+    RemoteFile,
 )
-from raftmft.core.pulls.jobs import StoredPullJob, no_job
+from raftmft.core.pulls.jobs import JobSettings, StoredPullJob, no_job
 from raftmft.core.pulls.runs import Assignment, Run
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
@@ -35,6 +38,7 @@ AT_PATH = "pull_files INDEXED BY pull_files_by_path WHERE job = ? AND path = ?"
 LOST_FILES = f"pull_files INDEXED BY pull_files_lost WHERE job = ? AND state = '{LOST}'"
 REMOVED_JOB = key_of("removed")
 """The key (core/lookups.py) of a job that no longer exists, and whose records have not all been deleted yet."""
+MAX_CLOCK_SKEW_S = 60
 _LAST = 1 << 62
 
 
@@ -115,6 +119,45 @@ class PullStore:
             return int(self.lookup.first(REMOVED_JOB[0]) or 0)
         return next(self._removed_jobs(), 0)
 
+    def predecessor(self, name: str, settings: JobSettings) -> int:
+        """Returns the id of the removed job whose records a new one takes over, or 0."""
+        rows = self._settings.level >= RELEASE_0_7 and self.rows(
+            "SELECT id FROM removed_pull_jobs WHERE connection = ? AND source = ? "
+            "ORDER BY name = ? DESC, patterns = ? DESC, removed_at DESC, id LIMIT 1",
+            *(settings.connection, settings.source_path, name, settings.patterns),
+        )
+        return rows[0][0] if rows else 0
+
+    def _is_catching_up(self, job: StoredPullJob) -> bool:
+        return self._settings.level >= RELEASE_0_7 and bool(
+            self.rows("SELECT 1 FROM pull_jobs WHERE id = ? AND is_catching_up", job.id)
+        )
+
+    def is_behind(self, job: StoredPullJob) -> bool:
+        """Returns whether a restored job has listed a file that the lost cluster may have taken, and still lacks it."""
+        return self._is_catching_up(job) and bool(
+            self.rows(
+                f"SELECT 1 FROM pull_files WHERE job = ? AND state IN {OUTSTANDING} AND coalesce(mtime, 0) <= ? "
+                "LIMIT 1",
+                *(job.id, self._restored_s(job)),
+            )
+        )
+
+    def may_have_been_taken(self, job: StoredPullJob, file: RemoteFile) -> bool:
+        """Returns whether the cluster that a restore has replaced may have taken a file."""
+        if not self._is_catching_up(job):
+            return False
+        latest_s = self._state.stamp_ms // 1000 + MAX_CLOCK_SKEW_S  # a later time comes from a wrong clock
+        return not self._restored_s(job) < (file.mtime or 0) <= latest_s
+
+    def _restored_s(self, job: StoredPullJob) -> int:
+        """Returns the latest time that the server may list for a file from before the restore. FTP has no time zone."""
+        is_ftp = self.rows(
+            "SELECT 1 FROM connections WHERE name = ? AND json_extract(spec, '$.url') LIKE 'ftp%'",
+            job.settings.connection,
+        )
+        return job.restored_ms // 1000 + (MAX_ZONE_SHIFT_S if is_ftp else 0)
+
     def user_problem(self, job: StoredPullJob, now_ms: int) -> str:
         """Returns why the job cannot store files as its user, or "" if it can."""
         user = job.settings.user
@@ -139,9 +182,10 @@ class PullStore:
 
     def _removed_jobs(self) -> Iterator[int]:
         job = 0
+        tables = ["pull_jobs", "removed_pull_jobs"] if self._settings.level >= RELEASE_0_7 else ["pull_jobs"]
         while rows := self.rows("SELECT job FROM pull_files WHERE job > ? ORDER BY job LIMIT 1", job):
             job = rows[0][0]
-            if not self.rows("SELECT 1 FROM pull_jobs WHERE id = ?", job):
+            if not any(self.rows(f"SELECT 1 FROM {table} WHERE id = ?", job) for table in tables):
                 yield job
 
     def _indexed(self) -> list[tuple[str, list[Key]]]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_7
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_12 = (
@@ -70,5 +70,20 @@ LAYOUTS = {
             "CREATE INDEX pull_jobs_by_user ON pull_jobs (uid)",
             "CREATE INDEX connections_by_version ON connections (version)",
         ]
+    ),
+    RELEASE_0_7: Layout(
+        [
+            # 1 from a restore until the job has taken all files that the lost cluster may have taken.
+            "ALTER TABLE pull_jobs ADD COLUMN is_catching_up INTEGER NOT NULL DEFAULT 0",
+            "UPDATE pull_jobs SET is_catching_up = restored_ms > succeeded_ms",
+            # The removed jobs whose records a new job of the same remote directory takes over.
+            """CREATE TABLE removed_pull_jobs (
+                id INTEGER PRIMARY KEY, name TEXT NOT NULL, connection TEXT NOT NULL, source BLOB NOT NULL,
+                patterns TEXT NOT NULL, removed_at INTEGER NOT NULL, records INTEGER NOT NULL,
+                restored_ms INTEGER NOT NULL, is_catching_up INTEGER NOT NULL)""",
+            "CREATE INDEX removed_pull_jobs_by_source ON removed_pull_jobs (connection, source)",
+            "CREATE INDEX removed_pull_jobs_by_age ON removed_pull_jobs (removed_at)",
+        ],
+        [Table("removed_pull_jobs", "id", is_configuration=False, is_rehearsed=True)],
     ),
 }

@@ -9,6 +9,8 @@ From level 13, the listed size only admits an upload. Its length stays open unti
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -30,6 +32,7 @@ from raftmft.core.pulls.jobs import RENAME, REPLACE, SOURCE_KIND, StoredPullJob,
 from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.records import FileRecords, decoded
 from raftmft.core.pulls.store import PullStore
+from raftmft.core.rules.corrections.repeats import Repeats
 from raftmft.core.state import Refuse
 from raftmft.core.values import NoValue, PublishValue, ResumableValue
 from raftmft.core.wiring import Context
@@ -49,6 +52,7 @@ class PullUploads:
         pending: PendingFiles,
         store: PullStore,
         records: FileRecords,
+        repeats: Repeats,
     ) -> None:
         self._state = context.state
         self._settings = context.settings
@@ -58,6 +62,7 @@ class PullUploads:
         self._pending = pending
         self._store = store
         self._records = records
+        self._repeats = repeats
         self._resumables = ResumableStore(context.state)
         self._renaming = fs.renaming
 
@@ -117,7 +122,8 @@ class PullUploads:
         spec, resolved = self._admit(job, who, file)
         if self._settings.level >= RELEASE_0_4:
             spec = replace(spec, length=command.manifest.size)
-        value = self._inner[ResumablePut](replace(command, spec=spec))
+        with self._doubting(job, file):
+            value = self._inner[ResumablePut](replace(command, spec=spec))
         self._record(job, who, file, (resolved.parent, resolved.name), command)
         return value
 
@@ -138,13 +144,22 @@ class PullUploads:
         if self._settings.level >= RELEASE_0_4 and row.length is None and command.manifest.size >= row.size:
             self._resumables.touch(row, name=name, length=command.manifest.size)
         publish = partial(self._inner[type(command)], command)
-        value = self._renaming.publish_as(upload, name, [file.name], publish)
+        with self._doubting(job, file):
+            value = self._renaming.publish_as(upload, name, [file.name], publish)
         is_inconclusive = isinstance(command, ScreenedPublish) and command.verdict.is_doubt
         if not (is_inconclusive and "refused" in value):
             self._record(job, who, file, (upload.parent, name), command, value.get("refused", ""))
         return value
 
     # --- helpers ---------------------------------------------------------------------------------
+    @contextmanager
+    def _doubting(self, job: StoredPullJob, file: RemoteFile) -> Iterator[None]:
+        """Has the events of the file that the block stores held if a lost cluster may have delivered it."""
+        if self._store.may_have_been_taken(job, file):
+            self._repeats.doubt(self._state.index)
+        yield
+        self._repeats.upload_ended(self._state.index)
+
     def _admit(self, job: StoredPullJob, who: Principal, file: RemoteFile) -> tuple[ResumableSpec, Resolved]:
         """Returns the upload for a remote file, and where it leads. Raises Refuse."""
         settings = job.settings

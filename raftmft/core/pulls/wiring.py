@@ -14,6 +14,7 @@ from raftmft.core.pulls.registry import PullJobs
 from raftmft.core.pulls.rescued import Rescues
 from raftmft.core.pulls.store import PullStore
 from raftmft.core.pulls.uploads import PullUploads
+from raftmft.core.rules.corrections.repeats import Repeats
 from raftmft.core.wiring import Context, combine
 
 
@@ -29,13 +30,14 @@ class PullsDomain:
         members: Members,
         sessions: Sessions,
         connections: Connections,
+        repeats: Repeats,
     ) -> None:
         self.store = store = PullStore(context.state, context.settings)
         self.records = records = FileRecords(context.state, context.settings, store, resumable)
         self.jobs = PullJobs(context, store, records, members, sessions, connections, fs.namespace.profiles)
         inspection.on_release.append(records.released)
         inspection.on_refusal.append(records.refused)
-        self.uploads = PullUploads(context, fs, inspection.pending, store, records)
+        self.uploads = PullUploads(context, fs, inspection.pending, store, records, repeats)
         inspection.may_be_only_copy = self.uploads.may_be_only_copy
         self.handlers = combine(
             self.jobs,

@@ -131,6 +131,8 @@ class Recalls:
         if not self._namespace.is_current(command.inode, command.version):
             raise Refuse(Code.CONFLICT, "it is still being uploaded; wait, or see raftmft sessions list")
         upload = self._unrenamed.finished_by(source.text, target.text) if target else None
+        if target:
+            self._gate.on_copy(command.version, self._state.index, is_moved=True)
         self._remove(command, source, file)
         created = self._create(target, file, is_same_tree=target.tree == source.tree) if target else 0
         if target is None:

@@ -132,6 +132,7 @@ class TrashStore:
                 "see raftmft file versions and raftmft file trash",
             )
         version, maker, mode, mtime, size, depth, ids, digest = rows[0]
+        namespace.gate.on_copy(version, self._state.index)
         tree, view, names = self._locate(command.to or command.path)
         namespace.profiles.check_not_private(tree + path_text(names))
         target = tree + path_text(names)

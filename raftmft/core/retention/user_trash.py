@@ -10,7 +10,8 @@ user does not see what was deleted there before the account existed. If another 
 not see older content either, even if it is deleted only later.
 
 A restore is an ordinary upload that takes its content from CopyKept instead of from the client. Rights, quotas, name
-and size limits, legal holds, inspection and rules therefore apply as to any other upload.
+and size limits, legal holds, inspection and rules therefore apply as to any other upload, except for the rules that
+have already delivered the file (rules/corrections/repeats.py).
 """
 
 from __future__ import annotations
@@ -170,6 +171,7 @@ class UserTrash:
         if kept.content != command.content:
             raise Refuse(Code.CONFLICT, "the kept version has changed meanwhile; try again")
         self._uploads.add_source(upload.id, 0, self._state.index, kept.content)
+        self._namespace.gate.on_copy(command.version, -upload.id)
         self._audit.record(
             "copy",
             user=who.user,

@@ -110,6 +110,10 @@ class Events:
         self.on_end: Callable[[Event, bool], None] = lambda event, is_done: None
         self.on_state: Callable[[Event, str], None] = lambda event, state: None
         """These four hooks serve batches/."""
+        self.screen: Callable[[StoredRule, Facts, int], Facts | None] = lambda rule, facts, file: facts
+        self.on_queued: Callable[[int], None] = lambda number: None
+        self.replace_retry: Callable[[Event], bool] = lambda event: False
+        """These three serve corrections/, from feature level 16."""
         self.destinations = DestinationStore(state, settings, registry.spec_of, self._link_actions)
         self.files = FileLists(state, settings, registry)
         self.states = StateRecords(settings, registry, audit)
@@ -281,6 +285,9 @@ class Events:
         """Like `add`, for all (facts, file) pairs of one request. One rename can cause 10,000 events, so they are
         inserted together.
         """
+        is_recorded = trigger in ("upload", "rename") and self._settings.level >= RELEASE_0_7
+        if is_recorded:
+            subjects = [(screened, file) for facts, file in subjects if (screened := self.screen(rule, facts, file))]
         if trigger == "upload" and is_batched(rule.spec) and subjects and BATCH not in subjects[0][0]:
             if not detached.is_resent(subjects[0][0]):  # it has been in a batch, and would be stuck in another
                 self.collect(rule, subjects, delay_ms)
@@ -340,6 +347,8 @@ class Events:
         self.stirred.add((columns["member"], rule.name))
         if position and (added := self.get(first)) is not None:
             self.order.update(added)
+        for number in range(first, first + len(rows)) if is_recorded else ():
+            self.on_queued(number)
 
     def add_built_in(self, rule: StoredRule, facts: Facts, member: str, delay_ms: int = 0) -> int:
         """Creates an event of a built-in rule, and returns its ID. It begins in turn 1, so it is never provisional."""
@@ -530,12 +539,16 @@ class Events:
         """Applies EventRetry. See retries.py for what is repeated."""
         events = [event for event in map(self.get, sorted(set(command.events))) if event and event.state != DONE]
         for event in filter(None, (self.get(one.id) for one in events)):  # one retry can delete or reassign another
+            if event.state == DONE and self._settings.level >= RELEASE_0_7:
+                continue
             self.before_retry(event, command)
             if command.drop:
                 self.on_retry(event, command, event.state)
                 self.delete(event)
                 if event.rule in BUILT_IN:
                     self.on_built_in[event.rule](event, DROPPED, event.error)
+                continue
+            if self.replace_retry(event):
                 continue
             rule = self._registry.for_retry(event.rule, event.version)
             assert rule is not None, "a rule with unfinished events cannot be removed"

@@ -355,6 +355,35 @@ _EVENT_COUNTS = (
     f"event_counts WHERE ({EVENT_GROUP}, kind) = (new.rule, new.version, new.step, new.destination, new.kind); END",
 )
 
+OPEN_UPLOAD = "state != 'done' AND source != '' AND json_extract(facts, '$.event') = 'upload'"
+UPLOADED_AS = (
+    f"iif(json_extract(facts, '$.chain[0]') IS NULL, {SOURCE_DIRECTORY} || coalesce(json_extract(facts, "
+    f"'$.sent_as[0]'), substr(source, length({SOURCE_DIRECTORY}) + 1)), source || '/' || "
+    f"coalesce(json_extract(facts, '$.sent_as[0]'), {FILE_NAME}))"
+)
+"""The location that the sender has given, without a number that the server has added. One upload can bring several
+files to a chained rule, so their names follow it.
+"""
+_FORGET_VERSION = (
+    "BEGIN DELETE FROM delivered_versions WHERE version = old.version AND version > 0 AND NOT EXISTS (SELECT 1 FROM "
+    "kept WHERE version = old.version) AND NOT EXISTS (SELECT 1 FROM inodes WHERE version = old.version AND "
+    "version > 0); END"
+)
+_REPEATS = (
+    # See corrections/repeats.py and reuploads.py.
+    """CREATE TABLE delivered_versions (
+        version INTEGER NOT NULL, key TEXT NOT NULL, event INTEGER NOT NULL, is_by_path INTEGER NOT NULL,
+        PRIMARY KEY (version, key, event)) WITHOUT ROWID""",
+    "CREATE INDEX delivered_versions_by_event ON delivered_versions (event)",
+    """INSERT INTO delivered_versions SELECT 0, 'rule ' || name, max(
+        (SELECT coalesce(max(version), 0) FROM inodes WHERE version > 0), (SELECT coalesce(max(at), 0) FROM kept)), 0
+        FROM rules WHERE waiting + failed + done > 0""",
+    f"CREATE TRIGGER delivered_file_removed AFTER DELETE ON inodes {_FORGET_VERSION}",
+    f"CREATE TRIGGER delivered_file_replaced AFTER UPDATE OF version ON inodes {_FORGET_VERSION}",
+    f"CREATE TRIGGER delivered_version_expired AFTER DELETE ON kept {_FORGET_VERSION}",
+    f"CREATE INDEX events_by_upload ON events (rule, {UPLOADED_AS}, sequence) WHERE {OPEN_UPLOAD}",
+)
+
 LAYOUTS = {
     AUTOMATION: Layout(
         _LEVEL_5,
@@ -394,9 +423,10 @@ LAYOUTS = {
         [Table("intermediates", "file", is_configuration=False, is_rehearsed=False)],
     ),
     RELEASE_0_7: Layout(
-        (*_DEPARTURES, *_MARKER_CHECK, *_HOLDS, *_EVENT_COUNTS),
+        (*_DEPARTURES, *_MARKER_CHECK, *_HOLDS, *_EVENT_COUNTS, *_REPEATS),
         [
             Table("event_counts", f"{EVENT_GROUP}, kind", is_configuration=False, is_rehearsed=False),
+            Table("delivered_versions", "version, key, event", is_configuration=False, is_rehearsed=False),
             Table("departures", "file, selector", is_configuration=False, is_rehearsed=False),
             Table("missing_files", "uid, parent, name, since", is_configuration=False, is_rehearsed=False),
         ],

@@ -29,11 +29,8 @@ def job_removal(pulls: PullStore, job: StoredPullJob) -> Impact:
     if job.records:
         impact.count("file_records", Amount(job.records))
         impact.lines.append(
-            f"Forgets its records of {counted(job.records, 'remote file')}. The files that it has stored here are kept."
-        )
-        impact.warnings.append(
-            "A new job takes those files again if they are still on the server. To keep the "
-            "records, disable the job instead."
+            f"Keeps its records of {counted(job.records, 'remote file')} for a new job with the same connection and "
+            "directory. The files that it has stored here are kept."
         )
     return impact
 
@@ -112,7 +109,7 @@ def add_resumed_jobs(impact: Impact, jobs: list[StoredPullJob]) -> None:
         return
     impact.warnings.append(
         f"Starts {counted(len(scheduled), 'pull job')} ({some_of(job.name for job in scheduled)}). Files that were "
-        "taken after the backup are fetched again if they are still on the partner's server, and trigger rules again."
+        "taken after the backup are fetched again if the partner's server still has them, and their events are held."
     )
     if removing := [job.name for job in scheduled if job.settings.after != KEEP]:
         impact.warnings.append(

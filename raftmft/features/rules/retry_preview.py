@@ -15,6 +15,7 @@ from raftmft.outbound.push_link import ASK_PARTNER
 from raftmft.text.display import clipped, counted
 
 _DELIVERIES = {"push", "copy", "command", *NOTIFICATIONS}
+_SUPERSEDED = "The same file was uploaded again, so the event ends as superseded, without a delivery, for"
 _AS2_RETRIES = {
     NOT_MADE: "The last AS2 message did not reach the partner, and is sent again for",
     REFUSED: "The partner has refused the last AS2 message, so a new one is sent for",
@@ -45,6 +46,9 @@ class RetryPreview:
         name = event.facts.get("file") or f"event {event.id}"
         if BATCH in event.facts:
             name = f"the batch of event {event.id}"
+        if machine.repeats.reuploads.repeated_by(event):
+            self._lines.setdefault((-1, _SUPERSEDED), []).append(name)
+            return
         after = machine.events.after_retry(event, rule)
         records = retries.records_now(after, rule.spec)[: len(rule.spec["actions"])]
         self._add_actions(event, rule, after.step, records, name)
@@ -86,8 +90,8 @@ class RetryPreview:
             self._warn("The partner may have the last AS2 message, and the changed rule may send a new one for", name)
         elif outcome in _AS2_RETRIES:
             self._lines.setdefault((len(records), _AS2_RETRIES[outcome]), []).append(name)
-        if machine.events.order.markers.is_corrected(event):
-            self._warn("A later upload to the same path has been delivered, so this may be outdated or a repeat:", name)
+        if machine.repeats.reuploads.is_outdated(event):
+            self._lines.setdefault((-1, "Delivers the earlier upload, not the later one, of"), []).append(name)
         if event.hold == HELD:
             self._warn(f"This releases what was held because {event.error.partition(';')[0]}:", name)
         if event.is_restored or needs_decision(machine, event):

@@ -40,6 +40,7 @@ UNRELATED = columns("""
     missing_files marker; event_counts destination;
     open_journals id name; opens path; own_keys sources; password_tokens sent_to mail_state; plans code;
     policies archive; provider client_id scope claim grants; pull_jobs name former_connections; reference_log echo;
+    removed_pull_jobs name connection patterns;
     restored_trees snapshot; resumable link metadata; revoked_proofs authority what; rules name;
     sendings deleting protections; sessions client source; settings value; share_link_codes code_hash;
     share_link_downloads visitor received; sign_ins name; syslog ca format; tokens token; uncollected name;

@@ -68,6 +68,8 @@ class RetentionGate:
         self._audit = audit
         self._rows = policies.rows
         self.history = RetentionHistory(state, policies)
+        self.on_copy: Callable[..., None] = lambda old, new, is_moved=False: None
+        """Is called when a version gets a further number. See `Repeats.inherit` in rules/corrections/."""
 
     # --- protection ----------------------------------------------------------------------------------------------
     def check(self, inode: int, *, finisher: int = 0, goes_on: bool = False, discards: bool = False) -> None:
@@ -224,6 +226,7 @@ class RetentionGate:
             kept = version
             if self._rows("SELECT 1 FROM kept WHERE version = ?", version):
                 kept = max(self._rows("SELECT max(version) FROM kept")[0][0] + 1, FIRST_SYNTHETIC_VERSION)
+                self.on_copy(version, kept)
             self._rows(
                 "INSERT INTO kept VALUES (?,?,0,?,?,?,0,0,?,?,?,?,?,?,NULL)",
                 kept,
@@ -384,7 +387,9 @@ class RetentionGate:
             is_taken, version, tree, *content = state.db.execute(query, (file,)).fetchone()
             if is_taken:
                 last = synthetic or state.db.execute("SELECT max(version) FROM kept").fetchone()[0]
-                version = synthetic = max(last + 1, FIRST_SYNTHETIC_VERSION)
+                synthetic = max(last + 1, FIRST_SYNTHETIC_VERSION)
+                self.on_copy(version, synthetic)
+                version = synthetic
             rows.append((version, tree, file, path, state.index, state.now_ms, gone_ms, *content))
             digest, size = content[3:5]
             records.append((path, size, digest, f"{KEPT_VERSION}{version}"))

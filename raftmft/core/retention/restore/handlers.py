@@ -215,6 +215,8 @@ class RestoreHandlers:
         if slot.kind == DIRECTORY:
             raise Refuse(Code.IS_A_DIRECTORY, CHANGED)
         self._check_content(content, command)
+        if content.size:
+            self._gate.on_copy(command.reference, state.index)
         before = self._admission.quota(tree)
         directories = namespace.directories.count(tree)
         if slot.inode:

@@ -11,6 +11,7 @@ from raftmft.core.rules.actions.targets import Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.corrections.claims import Claims
 from raftmft.core.rules.corrections.deliveries import Deliveries
+from raftmft.core.rules.corrections.repeats import Repeats
 from raftmft.core.rules.corrections.skips import Skips
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.wiring import Context, combine
@@ -39,6 +40,10 @@ class ActionsDomain:
         self.deliveries = Deliveries(state, fs.namespace)
         self.skips = Skips(state, fs.namespace, rules.registry, rules.events, rules.attempts, self.deliveries)
         self.claims = Claims(state, rules.events, rules.attempts, self.skips)
+        self.repeats = Repeats(context, rules, self.skips)
+        fs.namespace.gate.on_copy = self.repeats.inherit
+        fs.uploads.on_copy_end = lambda upload: self.repeats.upload_ended(-upload)
+        inspection.verdicts.on_release.append(self.repeats.released)
         self.file_actions = FileActions(
             state,
             fs.namespace,

@@ -376,6 +376,7 @@ class Starter:
                 records = self._events.after_retry(event, rule).records
                 store.rows("UPDATE events SET records = ? WHERE id = ?", records, event.id)
             store.start(batch, rule.version if is_batched(rule.spec) else event.version)
+            self._events.on_queued(event.id)
             self.on_start(store.event_of(batch))
 
     def _repairable(self, batch: Batch) -> list[Batch]:

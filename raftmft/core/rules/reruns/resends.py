@@ -203,6 +203,7 @@ class Resends:
         file = command.file
         found = self.stored(command.file)
         self.check_free(file.location)
+        self._fs.namespace.gate.on_copy(file.version, self._state.index)
         _, view, names = self._fs.browser.locate(file.location)
         parent = self._trash.make_directories(view, names[:-1], found.maker)
         self._trash.put_name(

@@ -19,6 +19,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules import registry
 from raftmft.core.rules.batches.store import BatchStore
 from raftmft.core.rules.corrections.deliveries import Deliveries
+from raftmft.core.rules.corrections.repeats import DELIVERED, Repeats
 from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.markers import SUFFIXES
 from raftmft.core.rules.registry import Facts, StoredRule
@@ -81,12 +82,19 @@ class Runs:
     """Applies RuleRunBegin and RuleRun."""
 
     def __init__(
-        self, context: Context, fs: FsDomain, rules: RulesDomain, deliveries: Deliveries, batches: BatchStore
+        self,
+        context: Context,
+        fs: FsDomain,
+        rules: RulesDomain,
+        deliveries: Deliveries,
+        repeats: Repeats,
+        batches: BatchStore,
     ) -> None:
         self._state, _, self._options, self._audit = context
         self._fs = fs
         self._rules = rules
         self._deliveries = deliveries
+        self._repeats = repeats
         self._batches = batches
         self._namespace = fs.namespace
         self._rows = fs.namespace.profiles.catalog.rows
@@ -184,6 +192,8 @@ class Runs:
         maker = record and record.event and self._rules.events.get(record.event)
         if maker and maker.rule == rule.name and maker.facts["index"] < version:
             why = "the rule itself has written it"
+        if not why and self._repeats.check(rule, version) == DELIVERED:
+            why = DELIVERED
         if lacks_data and not why:
             why = "it may be the marker of another file in its directory, whose upload or event is not finished"
         return why, facts, file

@@ -19,6 +19,7 @@ from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text, text_of
+from raftmft.core.rules.corrections.repeats import DELIVERED
 from raftmft.core.rules.reruns.commands import RuleRun, RuleRunBegin
 from raftmft.core.rules.reruns.runs import MAX_FILES, is_marker
 from raftmft.core.rules.store import StoredRule, is_batched
@@ -62,7 +63,7 @@ class RuleRuns:
                 f"{V1}/rules/{{name}}/run",
                 "Run a rule on the next page of existing files; the page is empty while the rule's queue has no space",
                 self._run,
-                {"files": [{"path": str, "skipped": str}], "left": int, "next": (str, None)},
+                {"files": [{"path": str, "skipped": str, "delivered": bool}], "left": int, "next": (str, None)},
                 body=(
                     Field("path", "text", "a file or directory: /:FOLDER/path or /USER/path", required=True),
                     Field("dry_run", "flag", "only list the files"),
@@ -125,7 +126,10 @@ class RuleRuns:
             for key in list(self._listings)[:-MAX_LISTINGS]:
                 del self._listings[key]
         return {
-            "files": [{"path": one.location, "skipped": why} for one, why in zip(page, reasons, strict=False)],
+            "files": [
+                {"path": one.location, "skipped": why, "delivered": why == DELIVERED}
+                for one, why in zip(page, reasons, strict=False)
+            ],
             "left": left - done,
             "next": resume if left > done else None,
         }
