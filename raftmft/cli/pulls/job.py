@@ -266,10 +266,10 @@ def show(client: Client, output: str, name: str) -> None:
 @job.command(cls=PreviewedCommand, epilog="Example: raftmft job remove statements")
 @click.argument("name")
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Remove a pull job, its runs and its records.
+    """Remove a pull job and its runs.
 
-    NAME is the job. The files that it has fetched are kept. A new job takes again whatever is still on the partner's
-    server; to avoid that, use 'raftmft job disable' or 'raftmft job set' instead.
+    NAME is the job. The files that it has fetched are kept. A new job with the same connection and directory takes over
+    its records, and does not fetch those files again.
     """
     route = route_of(name)
     preview.confirm("job remove", f"Remove the job {name}?", name=name)

@@ -348,9 +348,8 @@ def run(client: Client, output: str, name: str, path: str, dry_run: bool, resume
     all are queued. It fills at most half of the rule's queue, and stops after five minutes without space.
 
     It skips symbolic links, unfinished files and their directory's markers, files written after the start, and what the
-    rule wrote in the last 10,000 events. It never replaces a correction, but a restored file counts as new. {{user}} is
-    the file's creator, or else the home's owner. Quarantine folders and rules with --networks or --protocols are
-    refused.
+    rule wrote in the last 10,000 events. It never replaces a correction. {{user}} is the file's creator, or else the
+    home's owner. Quarantine folders and rules with --networks or --protocols are refused.
     """
     files = list(_run_pages(client, name, {"path": path, "dry_run": dry_run, "resume": resume}))
     queued = sum(not one["skipped"] for one in files)

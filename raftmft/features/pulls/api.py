@@ -121,11 +121,11 @@ class PullJobsApi:
             ),
             ApiOperation("GET", one, "Show a pull job", self._show, JOB),
             ApiOperation("PATCH", one, "Change the given fields of a pull job", self._set, JOB, body=_BODY),
-            ApiOperation("DELETE", one, "Remove a pull job, its runs and the records of its files", self._remove, {}),
+            ApiOperation("DELETE", one, "Remove a pull job and its runs", self._remove, {}),
             ApiOperation(
                 "GET",
                 f"{V1}/impact/job-remove",
-                "Preview `raftmft job remove`: the run that it would cancel, and the records that it would delete",
+                "Preview `raftmft job remove`: the run that it would cancel, and the records that it keeps",
                 self._preview,
                 SHAPE,
                 ADMIN,

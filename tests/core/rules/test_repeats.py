@@ -45,6 +45,7 @@ class Site(Pulling):
 
     def run_rule(self, name="r", location="/:f/a"):
         """Returns why the file is skipped."""
+        self.wait(60)
         run = self.ok(c.RuleRunBegin(name, location))["run"]
         version = self.machine.deliveries.current(location).version
         return self.ok(c.RuleRun(name, run, ((location, version, False),)))["skipped"][0]
@@ -55,6 +56,7 @@ class Site(Pulling):
         self.ok(c.CopyKept(self.ann, upload, version, kept.content))
         fields = (self.ann, upload, kept.content, self.placement, kept.digest, c.Attrs())
         self.ok(c.Publish(*fields) if verdict is None else c.ScreenedPublish(*fields, 0, False, verdict))
+        return self.index
 
     def records(self):
         return self.machine.catalog.rows("SELECT count(*) FROM delivered_versions")[0][0]
@@ -183,6 +185,7 @@ def test_a_delivery_from_before_the_upgrade_is_not_repeated_without_a_decision(s
     first = site.upload()
     site.finish(1)
     World.rise(site)
+    site.ann = site.login("ann")
     site.deliver_by("push connection=bank to=other/", name="new")
     assert site.run_rule() == site.run_rule("new") == ""
     assert site.states() == ["done", "unknown", "waiting"]
@@ -240,8 +243,7 @@ def test_a_restore_that_awaits_inspection_is_not_delivered_again(site):
     site.finish(1)
     site.ok(c.Remove(site.ann, path("/f/a")))
     site.rule("scan", ["inspect"], hold=True)
-    site.restore(version, verdict=Verdict())
-    site.ok(c.HeldDecide(site.index, True))
+    site.ok(c.HeldDecide(site.restore(version, verdict=Verdict()), True))
     assert site.states() == ["done"] and site.run_rule() == DELIVERED
 
 

@@ -234,7 +234,7 @@ async def test_previews_name_the_jobs_that_stop(cluster):
     ):
         assert "Job in stops, because its target /inbox would lead to /ann/inbox" in await preview(command, **query)
     assert "Job" not in await preview("folder-remove", name="archive")
-    assert "Forgets its records of 1 remote file" in await preview("job-remove", name="in")
+    assert "Keeps its records of 1 remote file" in await preview("job-remove", name="in")
 
     add_resumed_jobs(impact := Impact(), cluster.machine.pulls.jobs())
     assert ["fetched again" in impact.warnings[0], "Deletes or moves" in impact.warnings[1]] == [True, True]
