@@ -12,11 +12,12 @@ ALL_FILES = 1 << 40
 NO_STEP = 1 << 30
 HELD, UNKNOWN = HOLDS = ("held", "unknown")
 """Why a failed event awaits a decision (holds.py): it may be unwanted, or it may have delivered its file."""
+ASK_RECEIVER = "ask the receiver, and retry the event, with --delivered if it has the file"
 RESTORED = (
-    "the outcome is unknown, because the cluster was restored from a backup in which this event was not done; ask the "
-    "receiver, and retry the event, with --delivered if it has the file"
+    "the outcome is unknown, because the cluster was restored from a backup in which this event was not done; "
+    f"{ASK_RECEIVER}"
 )
-"""The error of an event that `resume` has held. It is part of the stored format, and cannot be reworded."""
+"""The error of an event that `resume` has held. Both are part of the stored format, and cannot be reworded."""
 
 
 class StepRecord(NamedTuple):
@@ -126,8 +127,8 @@ class Event(NamedTuple):
 
     @property
     def is_restored(self) -> bool:
-        """Whether `resume` has held it."""
-        return bool(self.hold) and self.error == RESTORED
+        """Whether it is held because the record of a delivery may be missing, as after `resume`."""
+        return bool(self.hold) and self.error.endswith(ASK_RECEIVER)
 
     @property
     def is_provisional(self) -> bool:

@@ -16,6 +16,7 @@ from raftmft.core.identity.access.catalog import missing
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import BatchClose, EventRetry, EventsConfirm
 from raftmft.core.rules.corrections.commands import PushConfirm
+from raftmft.core.rules.corrections.reuploads import OUTDATED
 from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.detached import ORIGINAL_TIME, REQUEST
 from raftmft.core.rules.event import HELD
@@ -211,7 +212,9 @@ class EventsApi:
             omitted = {event.id: event for event in page if self._is_omitted(event, body)}
             ids, errors = await self._checks.retry([event for event in page if event.id not in omitted])
             selected += ids
-            reasons += [f"event {event.id}: {event.error}" for event in omitted.values() if event.state == FAILED]
+            reasons += [
+                f"event {event.id}: {self._reason(event)}" for event in omitted.values() if event.state == FAILED
+            ]
             reasons += map(str, errors)
         selected.sort(reverse=drop)  # so that a marker never runs between two entries, without its data
         count = 0
@@ -238,7 +241,7 @@ class EventsApi:
                 if not self._is_omitted(event, call.query):
                     preview.add(event)
                 elif event.state == FAILED:
-                    left_out.setdefault(event.error, []).append(f"event {event.id}")
+                    left_out.setdefault(self._reason(event), []).append(f"event {event.id}")
         impact = preview.impact()
         impact.lines += [f"Does not retry {some_of(events)}: {error}." for error, events in left_out.items()]
         return impact.document()
@@ -247,7 +250,7 @@ class EventsApi:
         restored = sorted([event.id async for page in self._pages(which) for event in page if event.is_restored])
         if not restored:
             raise BadRequest(
-                "with a rule, delivered applies only to the events that raftmft resume has held; give an id"
+                "with a rule, delivered applies only to held events whose delivery is not on record; give an id"
             )
         count = 0
         for ids in batched(restored, MAX_RETRIED, strict=False):
@@ -294,9 +297,14 @@ class EventsApi:
 
     def _is_omitted(self, event: Event, which: dict[str, Any]) -> bool:
         """Returns whether a retry of a whole rule omits an event. Only a request for held events releases them."""
+        if self._machine.repeats.reuploads.is_outdated(event):
+            return True
         if event.is_set_aside:
             return not which.get("held")
         return self._needs_id(event)
+
+    def _reason(self, event: Event) -> str:
+        return OUTDATED if self._machine.repeats.reuploads.is_outdated(event) else event.error
 
     def _needs_id(self, event: Event) -> bool:
         """A fragment, an incomplete batch, and a file that may have arrived are not retried with their whole rule."""

@@ -19,7 +19,7 @@ from raftmft.core.rules.corrections.deliveries import place_of
 from raftmft.core.rules.corrections.reuploads import LATER, RETRIED, Reuploads
 from raftmft.core.rules.corrections.skips import Skips
 from raftmft.core.rules.detached import REQUEST
-from raftmft.core.rules.event import UNKNOWN
+from raftmft.core.rules.event import ASK_RECEIVER, UNKNOWN
 from raftmft.core.rules.events import FAILED, Event
 from raftmft.core.rules.file_lists import work_of
 from raftmft.core.rules.registry import Facts, StoredRule
@@ -97,7 +97,7 @@ class Repeats:
         return {step for step, action in enumerate(actions, 1) if kind_of(action) == "push"}
 
     def _may_have_delivered(self, event: Event) -> bool:
-        is_unconfirmed = event.hold == UNKNOWN or event.awaits or self._skips.deliveries.unconfirmed(event.id)
+        is_unconfirmed = event.hold == UNKNOWN or event.awaits or self._holds.may_have_arrived(event)
         return bool(is_unconfirmed) or min(self._pushes(event), default=1) <= event.step + bool(event.files_done)
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -160,7 +160,7 @@ class Repeats:
             f"SELECT max(json_extract(facts, '$.{DOUBT}')) FROM event_files WHERE event = ? AND step = 0", (number,)
         ).fetchone()
         if doubt := event.facts.get(DOUBT, listed):
-            self._holds.hold(event, UNKNOWN, f"{doubt}; ask the receiver, and then retry or drop this event")
+            self._holds.hold(event, UNKNOWN, f"the outcome is unknown, because {doubt}; {ASK_RECEIVER}")
         else:
             self.reuploads.arrived(event)
 

@@ -28,6 +28,7 @@ LATER = "later_upload"
 """The fact that outlasts the finished event of a later upload: whether that had the same content, and its ID."""
 RETRIED = "retried"
 """The fact of an event that has failed and was retried."""
+OUTDATED = "a later upload to its path may be a correction; drop the event, or retry it by its ID to deliver both"
 MAX_COMPARED = 100
 """How many unfinished events of the same rule and path are compared with one."""
 _VARYING = re.compile(r"\{\{\s*(?!(name|stem|ext|sent_name|path|file|folder|user|rule)\b)")
