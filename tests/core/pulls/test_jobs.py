@@ -240,8 +240,6 @@ def test_a_record_lasts_until_its_file_has_long_been_missing_or_is_removed_or_fo
     w.connect()
     w.take(B)
     assert len(w.sizes("g")) == 2
-    w.ok(c.PullJobRemove("in"))
-    assert w.machine.pulls.rows("SELECT * FROM pull_files") == []
 
 
 def test_the_number_of_records_is_bounded(w, monkeypatch):

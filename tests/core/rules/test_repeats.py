@@ -181,17 +181,24 @@ def test_a_run_after_a_drop_waits_for_a_decision_if_the_push_was_made(site, fini
 
 @pytest.mark.parametrize("site", [RELEASE_0_6], indirect=True)
 def test_a_delivery_from_before_the_upgrade_is_not_repeated_without_a_decision(site):
+    site.upload()
+    site.finish(1)
+    World.rise(site)
+    site.deliver_by("push connection=bank to=other/", name="new")
+    assert site.run_rule() == site.run_rule("new") == ""
+    assert site.states() == ["done", "unknown", "waiting"]
+
+
+@pytest.mark.parametrize("site", [RELEASE_0_6], indirect=True)
+def test_the_restore_of_a_version_from_before_the_upgrade_waits_for_a_decision(site):
     site.policy(versions=2)
     first = site.upload()
     site.finish(1)
     World.rise(site)
     site.ann = site.login("ann")
-    site.deliver_by("push connection=bank to=other/", name="new")
-    assert site.run_rule() == site.run_rule("new") == ""
-    assert site.states() == ["done", "unknown", "waiting"]
     site.upload(size=2)
     site.restore(first)
-    assert site.machine.events.page(rule="r")[0].hold == "unknown"
+    assert site.states() == ["done", "waiting", "unknown"]
 
 
 def test_a_run_skips_the_files_of_a_batch(site):
@@ -298,6 +305,7 @@ def test_a_restored_job_holds_the_files_that_the_lost_cluster_may_have_taken(sit
     site.take(remote("wrong-clock", mtime=now_s + 3600))
     site.take(remote("new", mtime=now_s))
     assert site.states() == ["unknown", "unknown", "unknown", "waiting"]
+    assert site.ok(c.EventsConfirm((1,), "root")) == {"events": 1}
     site.end()
     site.connect()
     site.take(remote("later", mtime=now_s - 3600))

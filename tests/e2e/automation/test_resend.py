@@ -237,10 +237,15 @@ def test_a_failed_resend_does_not_stop_new_files(site, options):
 def test_a_file_that_had_a_temporary_name_does_not_supersede_itself(site):
     site.rule("r", f"{site.push} overwrite=yes", "copy to=/demo/copies/ overwrite=yes")
     transfer = site.put({"a.part": b"1"}, "rename in/a.part in/a")
-    for words in (("rule", "run", "r", "/demo/in"), ("transfer", "resend", transfer)):
-        site.sftp("rm bank/a", "rm copies/a")
-        site.run(*words)
-        assert not site.events()[-1]["superseded"] and len(site.files()) == 3
+    site.sftp("rm bank/a", "rm copies/a")
+    output = site.run("rule", "run", "r", "/demo/in")
+    assert "0 files queued, 1 skipped (1 already delivered, which only raftmft transfer resend repeats)" in output
+    site.resend(transfer)
+    assert not site.events()[-1]["superseded"] and len(site.files()) == 3
+    site.sftp("rm copies/a")
+    site.rule("other", "copy to=/demo/copies/ overwrite=yes")
+    site.run("rule", "run", "other", "/demo/in")
+    assert not site.events()[-1]["superseded"] and len(site.files()) == 3
 
 
 def test_the_only_rule_that_pushes_needs_no_name(site):
@@ -255,8 +260,10 @@ def test_a_run_on_an_older_batch_does_not_replace_the_newer_archive(site):
     for day in ("monday", "tuesday"):
         site.sftp(f"mkdir in/{day}", "-rm bank/*")
         site.put({f"{day}/a": day.encode(), f"{day}/x.part": b"x"}, f"rename in/{day}/x.part in/{day}/x.done")
+    options = "--batch-marker *.done --results private"
+    site.rule("other", "zip", f"{site.push}{{{{name}}}} overwrite=yes", options=options)
     for day, state, count in (("monday", "failed", 2), ("tuesday", "done", 3)):
-        site.run("rule", "run", "r", f"/demo/in/{day}")
+        site.run("rule", "run", "other", f"/demo/in/{day}")
         assert site.events()[-1]["state"] == state and site.pushed() == ["x.zip", "x.done"] * count
 
 

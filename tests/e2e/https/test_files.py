@@ -360,6 +360,18 @@ def test_a_user_restores_versions_and_deleted_files(cluster, one, two):
     assert outcomes(cluster, "copy", "/kept/d/a")[-1] == f"ok, to restore version {newest['id']}"
 
 
+def test_a_restored_file_is_not_delivered_again(cluster, one):
+    cluster.run("rule", "add", "pay", "--on", "upload", "--names", "*.pay", "--do", "copy to=paid-{{name}}.txt")
+    one.put("/files/kept/a.pay", data=b"100")
+    wait_for("the delivery", lambda: one.head("/files/kept/paid-a.pay.txt").ok)
+    one.delete("/files/kept/a.pay")
+    deleted = one.get("/api/trash?limit=1").json()["items"][0]
+    assert one.post(f"/api/trash/{deleted['id']}/restore").status_code == 201
+    events = json.loads(cluster.run("event", "list", "--rule", "pay", "-o", "json").stdout)
+    assert [event["state"] for event in events] == ["done"]
+    cluster.run("rule", "remove", "pay")
+
+
 def test_the_reply_says_what_inspection_has_decided(cluster, one):
     one.put("/files/kept/old.doc", data=b"a sneeze")
     one.delete("/files/kept/old.doc")

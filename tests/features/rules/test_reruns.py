@@ -147,7 +147,7 @@ async def test_a_run_skips_unfinished_files_their_markers_and_the_rules_own_resu
     assert dry == real and [(one["path"], one["skipped"][:20]) for one in real["files"]] == [
         ("/:f/open", "its upload is not fi"),
         ("/:f/queued", "event 1 of rule r is"),
-        ("/:f/handled", ""),
+        ("/:f/handled", "it was already deliv"),
         ("/:f/result", "the rule itself has "),
         ("/:f/marker", "it may be the marker"),
     ]

@@ -221,6 +221,23 @@ async def test_an_unknown_outcome_is_retried_only_by_its_id(node):
     assert await node.retry() == "done" and node.sent == ["a", "a"]
 
 
+async def test_a_corrected_file_is_retried_only_by_its_id(node):
+    await node.fail(PUSH, refused="a")
+    node.upload(b"a", b"correction")
+    _, error = await node.events.refused("POST", RETRY, {"rule": "r"})
+    assert error.startswith("1 of 1 event not retried: event 1: a later upload to its path may be a correction")
+    assert (await node.preview())["lines"][0] == "Delivers the earlier upload, not the later one, of /ann/a."
+    assert await node.retry() == "done" and node.sent == ["a"]
+
+
+async def test_the_preview_says_that_a_repeated_upload_is_not_sent(node):
+    await node.fail(PUSH, refused="a")
+    node.upload(b"a", b"data")
+    (line,) = (await node.preview("rule=r"))["lines"]
+    assert "ends as superseded" in line
+    assert await node.retry() == "done" and node.sent == []
+
+
 async def test_a_refusal_cannot_be_confirmed_because_another_push_was_unknown(node):
     node.unconfirmed = {"a": True}
     await node.fail(PUSH)

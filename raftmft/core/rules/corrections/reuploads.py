@@ -82,13 +82,13 @@ class Reuploads:
         is_same, number = max([event.facts.get(LATER, (False, 0)), *unfinished], key=tuple)
         return is_same, number
 
-    def _others(self, event: Event, condition: str) -> list[Event]:
+    def _others(self, event: Event, condition: str, limit: int = MAX_COMPARED) -> list[Event]:
         """Returns unfinished events of the same rule and path. The condition gets the event's sequence."""
         if self._settings.level < RELEASE_0_7 or not event.source or event.facts["event"] != "upload":
             return []
         rows = self._state.db.execute(
             f"SELECT id FROM events INDEXED BY events_by_upload WHERE {OPEN_UPLOAD} AND rule = ? AND {UPLOADED_AS} = "
-            f"(SELECT {UPLOADED_AS} FROM events WHERE id = ?) AND {condition} LIMIT {MAX_COMPARED}",
+            f"(SELECT {UPLOADED_AS} FROM events WHERE id = ?) AND {condition} LIMIT {limit}",
             (event.rule, event.id, event.sequence),
         )
         return list(filter(None, (self._events.get(number) for (number,) in rows.fetchall())))
@@ -96,7 +96,7 @@ class Reuploads:
     # --- apply ---------------------------------------------------------------------------------------------------
     def arrived(self, event: Event) -> None:
         """Holds a new event if a retry that may already be running is about to deliver the same content."""
-        for earlier in self._others(event, "sequence < ? ORDER BY sequence DESC")[:1] if event.size else ():
+        for earlier in self._others(event, "sequence < ? ORDER BY sequence DESC", 1):
             if earlier.state != FAILED and RETRIED in earlier.facts and _is_same(earlier, event):
                 reason = f"the retry of event {earlier.id} delivers the same file; drop this event, or retry it"
                 self._rules.holds.hold(event, HELD, f"{reason} to deliver the file a second time")
