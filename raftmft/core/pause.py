@@ -43,6 +43,7 @@ NOTICE = (
 NOT_PAUSED = "the cluster is not paused, so there is nothing to resume; see raftmft status"
 MAX_SOURCE_CHARS = 300
 MAX_SNAPSHOT_CHARS = 80
+_RESTORED_MS = "restored_ms"
 _HELD_UP_TO = "resume_held_up_to"
 
 
@@ -105,6 +106,7 @@ class RestorePause:
         self._rules = rules
         self._retention = retention
         self._abandon_jobs = abandon_jobs
+        rules.triggers.on_scheduled = self._hold_run
         self.handlers: Handlers = {ClusterPause: self._pause, ClusterResume: self._resume}
 
     def current(self) -> Pause | None:
@@ -182,8 +184,16 @@ class RestorePause:
         for event in filter(None, (self._rules.events.get(number) for (number,) in rows)):
             self._rules.holds.hold(event, UNKNOWN, RESTORED)
         has_more = len(rows) == MAX_RETRIED
+        self._settings.put(_RESTORED_MS, pause.since_ms)
         self._settings.put(_HELD_UP_TO, rows[-1][0] if has_more else 0)
         return has_more
+
+    def _hold_run(self, rule: str, due_ms: int) -> None:
+        """Holds the event that makes up for a scheduled run from before the restore."""
+        if self._settings.get(_RESTORED_MS, 0) >= due_ms:
+            event = self._rules.events.get(self._settings.get("last_event", 0))
+            if event is not None and (event.rule, event.facts["index"]) == (rule, self._state.index):
+                self._rules.holds.hold(event, UNKNOWN, RESTORED)
 
     def _store(self, pause: Pause) -> None:
         self._settings.put(PAUSE, json.dumps(asdict(pause), sort_keys=True))

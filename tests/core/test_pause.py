@@ -134,19 +134,23 @@ def test_the_unfinished_events_of_the_backup_are_held_as_unknown_and_in_steps(w,
 @pytest.mark.parametrize(
     ("paused_ms", "drop", "told", "runs"),
     [
-        (0, False, "may have run already", True),
+        (0, False, "Holds the run", True),
         (0, True, "Skips the run", False),
         (DAY_MS, True, "Starts the run", True),
     ],
 )
-def test_a_scheduled_run_from_before_the_restore_can_be_skipped(w, paused_ms, drop, told, runs):
+def test_a_scheduled_run_from_before_the_restore_is_held_or_skipped(w, paused_ms, drop, told, runs):
     w.rule(on=("schedule",), schedule="0 3 * * *")
     w.now_ms += DAY_MS
     w.pause()
     w.now_ms += paused_ms
     assert told in w.told(drop_events=drop)
     w.ok(c.ClusterResume(drop))
-    assert (due_run(w.machine, w.machine.rules.all["r"], w.now_ms) is not None) == runs
+    run = due_run(w.machine, w.machine.rules.all["r"], w.now_ms)
+    assert (run is not None) == runs
+    if run:
+        w.ok(run)
+        assert w.machine.events.get(1).hold == ("" if paused_ms else "unknown")
 
 
 def test_deleting_former_content_takes_two_keepers_if_anything_is_protected(w, monkeypatch):

@@ -46,8 +46,9 @@ class Following:
         return not self._registry.is_disabled(event.rule) and not self.is_outdated(event)
 
     def is_wanted(self, event: Event) -> bool:
-        """Returns whether the current rule would continue the action that an event is running."""
-        if self._registry.is_disabled(event.rule):
+        """Returns whether the action that an event is running should go on: it is not held, and its rule has it."""
+        stored = self._events.get(event.id)
+        if stored is None or stored.hold or self._registry.is_disabled(event.rule):
             return False
         if not self.is_outdated(event):
             return True

@@ -36,7 +36,9 @@ def first_changed_step(event: Event, old: Spec, new: Spec, level: int) -> int:
 
 def not_repeated(event: Event, level: int) -> str:
     """Returns the answer of a step that its record shows as finished. A resend to one connection has such steps too."""
-    return "not repeated by this resend" if level >= RELEASE_0_7 and is_resent(event.facts) else NOT_REPEATED
+    if level < RELEASE_0_7:
+        return NOT_REPEATED
+    return "not repeated by this resend" if is_resent(event.facts) else "not repeated, because it was already done"
 
 
 def has_result(action: Spec) -> bool:

@@ -133,6 +133,7 @@ class Triggers:
         self.on_name_left: Callable[[dict[str, Any]], None] = lambda record: None
         self.on_end: Callable[[EndUpload], None] = lambda command: None
         self.on_named: Callable[[dict[str, Any]], None] = lambda record: None
+        self.on_scheduled: Callable[[str, int], None] = lambda rule, due_ms: None
         self._synced = 0  # the ID of the upload that is being published without a CLOSE, or 0
         self.handlers: Handlers = {Happened: self.happened, RuleRewind: self._rewind}
 
@@ -280,6 +281,8 @@ class Triggers:
             is_past = command.trigger == SCHEDULE and command.mark <= self._events.mark(rule.name, command.subject)
             if not is_past and self._events.set_mark(rule.name, command.subject, command.mark) and command.mark:
                 self._events.add(rule, command.trigger, facts)
+                if command.trigger == SCHEDULE:
+                    self.on_scheduled(rule.name, command.mark)
         return {}
 
     def _rewind(self, command: RuleRewind) -> dict[str, Any]:

@@ -78,6 +78,4 @@ async def _add_schedules(impact: Impact, machine: Machine, pause: Pause, drop_ev
             elif drop_events:
                 impact.lines.append(f"Skips {what}.")
             else:
-                impact.warnings.append(
-                    f"Starts {what}, which the old cluster may have run already. To skip it, add --drop-events."
-                )
+                impact.lines.append(f"Holds {what} for your decision, because the old cluster may have run it.")

@@ -49,6 +49,8 @@ class RetryPreview:
         if machine.repeats.reuploads.repeated_by(event):
             self._lines.setdefault((-1, _SUPERSEDED), []).append(name)
             return
+        if machine.rules.is_disabled(event.rule):
+            self._warn(f"Rule {event.rule} is disabled, so nothing runs until you enable it for", name)
         after = machine.events.after_retry(event, rule)
         records = retries.records_now(after, rule.spec)[: len(rule.spec["actions"])]
         self._add_actions(event, rule, after.step, records, name)

@@ -9,6 +9,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.rules import holds
+from raftmft.features.rules import corrections
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.features.rules.batches import BatchScheduler
 from raftmft.features.rules.events_api import EventsApi
@@ -166,6 +167,18 @@ async def test_a_running_push_does_not_publish_a_file_that_the_rule_no_longer_se
     node.during_push = lambda: node.api.do("PATCH", f"{RULES}/r", fields)
     await node.stall(BANK)
     assert node.sent == []
+
+
+async def test_a_running_push_of_a_removed_file_removes_its_temporary_file(node, monkeypatch):
+    async def remove_file():
+        node.remove("a")
+
+    monkeypatch.setattr(corrections._Guard, "remove", remove_temporary := AsyncMock())
+    node.during_push = remove_file
+    await node.rule(BANK)
+    node.upload(b"a", b"data")
+    assert (await node.attempt()).hold == "held"
+    remove_temporary.assert_awaited_once()
 
 
 async def test_a_running_push_outlasts_a_change_that_does_not_concern_it(node):
