@@ -7,7 +7,7 @@
 //   route      the API request. Without a route, the dialog only shows the command to run on a host
 //   body       values that are sent in addition to the fields
 //   sends      the names of further values to send: of the subject, or the `fingerprint` of the preview
-//   run        a function that is called instead of sending a single request
+//   run        a function that is called instead of sending a single request; its values include the `impact`
 //   edits      the fields start with the subject's values, and only changed fields are sent
 //   confirm    the name of the value that must be typed to confirm
 //   confirmIf  confirmation is required only if this field is set

@@ -50,7 +50,8 @@ export function Dialog({ name, subject, about, only, onDone, onClose }) {
     const tell = (line) => setState({ busy: line });
     tell(T.working);
     try {
-      const now = { fingerprint: preview.impact?.fingerprint, ...subject, ...valuesOf(event.target) };
+      const { impact } = preview;
+      const now = { impact, fingerprint: impact?.fingerprint, ...subject, ...valuesOf(event.target) };
       const answer = await perform(mustTry ? asTrial(action) : action, now, before, tell, end.signal);
       if (mustTry) return setState({ trial: { of: now, answer } });
       if (action.leadsTo) location.hash = href(action.leadsTo, action.leadsWith?.(answer));
@@ -72,7 +73,7 @@ export function Dialog({ name, subject, about, only, onDone, onClose }) {
       <${Fields} fields=${action.fields} subject=${subject} hints=${words.hints} />
       ${isTried && html`
         <div class="trial" tabindex="-1"><p>${words.tried ?? T.tried}</p>${told(trial.answer)}</div>`}
-      ${action.impact && html`<${Impact} ...${preview} runsActions=${action.command === "event retry"} />`}
+      ${action.impact && html`<${Impact} ...${preview} runsActions=${action.command.startsWith("event retry")} />`}
       ${wanted && html`<${Input} name="confirmed" label=${T.confirm(wanted)} />`}
       ${hasCommand && command(commandOf(action, values, before) + (mustTry ? " --dry-run" : ""))}
       ${error?.split("\n").map(errorNotice)}

@@ -270,7 +270,7 @@ const COMMON = {
     // users, sessions and bans
     client_ca: "CA certificate", ca_subject: "Subject",
     api_key: "API key", api_keys: "API keys", key_name: "Name of the key", last_used: "Last used",
-    as_newest: "Send it even if a correction has followed", delivered: "The partner has the file",
+    as_newest: "Send it even if a correction has followed",
     count: "Failures", fingerprint: "Fingerprint", force: "Allow a ban that covers loopback or all addresses",
     from: "Allowed from", has_password: "Password", has_totp: "TOTP", key: "Public key", key_id: "Key ID",
     keys: "Public keys", lift: "Undo the revocation instead", method: "Login method",

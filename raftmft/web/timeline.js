@@ -2,17 +2,18 @@
 
 import { MANAGER } from "./actions.js";
 import { ask } from "./api.js";
+import { decisionsOf, ROW_TONES } from "./deliveries.js";
 import { html, Panel, useContext } from "./preact.js";
 import { T } from "./texts.js";
 import { badge, buttons, icon, link, text, when } from "./widgets.js";
 
 const WORDS = T.transfers;
 const MAX_EVENTS_ASKED = 20;
-const TONES = { ok: "good", failed: "bad", retrying: "warn", pending: "busy", superseded: "warn" };
+const TONES = { ...ROW_TONES, ok: "good", pending: "busy", waiting: "busy", superseded: "warn" };
 const ICONS = {
   uploaded: "upload", downloaded: "download", scanned: "shield", renamed: "link", moved: "link", copied: "file",
   action: "bolt", replaced: "history", restored: "history", deleted: "idle", expired: "archive", resent: "history",
-  requested: "bolt", shared: "link", as2: "file", mdn: "shield",
+  requested: "bolt", shared: "link", as2: "file", mdn: "shield", unmatched: "idle",
 };
 
 /** Maps each event to its last step. */
@@ -43,7 +44,7 @@ export function Timeline({ steps, label, shown, events }) {
     const title = step.step === "downloaded" && step.state !== "ok" ? WORDS.failedDownload : WORDS.steps[step.step];
     const symbol = step.state === "ok" ? ICONS[step.step] : TONES[step.state];
     return html`
-      <li class=${TONES[step.state]} data-step=${step.step}>
+      <li class=${step.step === "unmatched" ? "idle" : TONES[step.state]} data-step=${step.step}>
         <span class="dot">${icon(symbol)}</span>
         <div class="heading">
           <strong>${title ?? step.step}</strong>
@@ -55,7 +56,7 @@ export function Timeline({ steps, label, shown, events }) {
         ${now === "waiting" && step.state === "failed" && html`<p class="note">${WORDS.queued}</p>`}
         <div class="buttons">
           ${isLastAttempt && now !== "dropped" && now !== "done" && html`
-            ${buttons(["eventRetry"], { id: step.event }, T.events.about(step.event))}
+            ${buttons(decisionsOf(events.get(step.event) ?? {}) ?? ["eventRetry"], { id: step.event }, T.events.about(step.event))}
             ${link(WORDS.toEvent, "event", { id: step.event })}`}
           ${step.step === "as2" && seesMessages && link(T.as2.toMessage, "as2-message", { id: step.index })}
           ${step.transfer && step.transfer !== shown && link(WORDS.toTransfer, "transfer", { id: step.transfer })}

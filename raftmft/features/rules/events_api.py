@@ -322,7 +322,8 @@ class EventsApi:
         return event
 
     def _waits_for(self, event: Event) -> str:
-        if blocker := self._machine.events.blocker(event) or self._machine.outages.blocker(event, now_ms()):
+        predecessor = "" if self._machine.rules.is_disabled(event.rule) else self._machine.events.blocker(event)
+        if blocker := predecessor or self._machine.outages.blocker(event, now_ms()):
             return blocker
         is_early = event.state == WAITING and event.is_provisional and now_ms() < event.due_ms
         return "the sender to leave the file alone" if is_early else ""

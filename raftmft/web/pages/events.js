@@ -2,6 +2,7 @@
 
 import { mayDo } from "../actions.js";
 import { ask, useAnswer, useLoaded } from "../api.js";
+import { decisionsOf, hasDisabledRule, ROW_TONES } from "../deliveries.js";
 import { useFollowing } from "../following.js";
 import { Picker } from "../forms/controls.js";
 import { html, Panel, useContext } from "../preact.js";
@@ -15,10 +16,10 @@ import {
 import { transfersOf } from "./transfers.js";
 
 const WORDS = T.events;
-const stateOf = ({ state, attempts }) => (state === "waiting" && attempts ? "retrying" : state);
-const toneOf = (event) => ({ failed: "bad", retrying: "warn" })[stateOf(event)];
+const toneOf = (event) => ROW_TONES[stateOf(event)];
 const isUnstarted = ({ batch }) => batch && batch.state !== "started";
-const actionsOf = (one) => (one.state === "done" ? [] : [isUnstarted(one) ? "eventClose" : "eventRetry", "eventDrop"]);
+const actionsOf = (one) =>
+  (one.state === "done" ? [] : decisionsOf(one) ?? [isUnstarted(one) ? "eventClose" : "eventRetry", "eventDrop"]);
 const isMail = ({ rule }) => rule === ":mail";
 const subjectOf = (one) => (isMail(one) ? one.facts.detail : one.facts.file || one.facts.user || one.facts.detail);
 const titleOf = (one) => (one.batch ? WORDS.batch(one.batch) : `${one.facts.event} ${subjectOf(one)}`);
@@ -26,7 +27,13 @@ const problemOf = ({ error, waits_for, blocks, request, progress, superseded }) 
   (waits_for ? T.waitsFor(waits_for)
     : [blocks && T.blocksEvents(blocks), request, progress, superseded, error].filter(Boolean).join("; "));
 /** Returns whether an event is about to run, as opposed to waiting for a later attempt. */
-const isRunning = ({ state, attempts, batch }) => state === "waiting" && !attempts && batch?.state !== "open";
+const isRunning = (one) => stateOf(one) === "waiting" && one.batch?.state !== "open";
+
+function stateOf(one) {
+  if (one.hold) return one.hold;
+  if (hasDisabledRule(one)) return "held";
+  return one.state === "waiting" && one.attempts ? "retrying" : one.state;
+}
 
 export function Events({ query: { rule, state, before } }) {
   const seesRules = mayDo(useContext(Panel).role, "operator");
@@ -47,12 +54,14 @@ export function Events({ query: { rule, state, before } }) {
         actions: (_, one) => buttons(actionsOf(one), { id: one.id }, WORDS.about(one.id)),
       }} />
     ${pager("before", more && events.at(-1).id)}`;
+  const ofRule = state === "held" ? ["eventSendHeld", "eventConfirmAll", "eventDropHeld"]
+    : ["eventRetryAll", "eventDropAll"];
   const words = ["event list", state && state !== "done" && `--${state}`, rule && `--rule ${quoted(rule)}`];
   return html`
-    ${pageActions(buttons(["eventRetryAll", "eventDropAll"], { rule }))}
+    ${pageActions(buttons(ofRule, { rule }))}
     <${Filter}>
       <${seesRules ? Picker : Input} name="rule" value=${rule} ...${seesRules && { of: "rules" }} />
-      <${Input} name="state" choices=${["", "waiting", "failed", "done"]} value=${state} />
+      <${Input} name="state" choices=${["", "waiting", "held", "failed", "done"]} value=${state} />
     <//>
     <${Loaded} state=${answer} show=${show} words=${words.filter(Boolean).join(" ")} />`;
 }

@@ -2,8 +2,9 @@
 
 import { mayDo } from "../actions.js";
 import { ask, useLoaded } from "../api.js";
+import { undeliveredLink } from "../deliveries.js";
 import { html, Panel, useContext } from "../preact.js";
-import { exactSize, quoted } from "../shared/format.js";
+import { exactSize, number, quoted } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   buttons, emptyState, facts, href, lines, link, Loaded, pageActions, text, tonedBadge, when, word,
@@ -13,13 +14,16 @@ import { LongList, useLongList } from "./long-list.js";
 const W = T.rules;
 const MAX_PROBLEMS = 5;
 const TONES = { enabled: "good", disabled: "idle", broken: "bad", failing: "bad" };
+const COUNTS = ["waiting", "held", "failed", "done"];
 const CONDITIONS = [
   "folders", "path", "names", "exclude", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
 
 const stateOf = ({ enabled, problems, failed }) =>
   (!enabled ? "disabled" : problems.length ? "broken" : failed ? "failing" : "enabled");
 const stateBadge = (state) => tonedBadge(TONES[state], word(state), state);
-const counted = (state) => (count, { name }) => link(String(count), "events", { rule: name, state });
+/** The events that a disabled rule holds are stored as waiting, so no single state selects all its held ones. */
+const counted = (state) => (count, { name, enabled }) =>
+  link(number(count ?? 0), "events", { rule: name, state: state === "held" && !enabled ? null : state });
 const problemsOf = ({ name, problems, enabled }) => problems.map((line) => html`
   <p class=${enabled ? "notice bad" : "notice idle"}><strong>${text(name)}</strong>: ${text(line)}</p>`);
 
@@ -44,7 +48,7 @@ export function Rules() {
         state: (_, rule) => stateBadge(stateOf(rule)),
         on: (all) => all.join(", "),
         steps: (steps) => steps.map(({ kind }) => kind).join(" → "),
-        waiting: counted("waiting"), failed: counted("failed"), done: counted("done"), missed: null,
+        ...Object.fromEntries(COUNTS.map((key) => [key, counted(key)])), missed: null,
       }} />`;
 }
 
@@ -71,7 +75,7 @@ function Details({ rule, schema }) {
   const { choices } = T.ruleEditor;
   const shown = (key) => (key.endsWith("_bytes") ? exactSize(rule[key]) : [rule[key]].flat().join(", "));
   const conditions = CONDITIONS.filter((key) => rule[key] && rule[key].length !== 0);
-  const counts = Object.fromEntries(["waiting", "failed", "done"].map((key) => [key, counted(key)(rule[key], rule)]));
+  const counts = Object.fromEntries(COUNTS.map((key) => [key, counted(key)(rule[key], rule)]));
   return html`
     ${pageActions(html`<${EditorLink} label=${W.edit} name=${name} />`,
       buttons([enabled ? "ruleDisable" : "ruleEnable", "ruleRemove"], { name }, name))}
@@ -81,6 +85,7 @@ function Details({ rule, schema }) {
       state: stateBadge(stateOf(rule)), on: rule.on.join(", "), ...(schedule && { schedule }),
       ...(next_run && { next_run: when(next_run) }), ...counts, ...(missed && { missed }), ...(loops && { loops }),
       ...(note && { note }) })}
+    ${!rule.on.includes("inspect") && html`<p class="links">${undeliveredLink({ rule: name })}</p>`}
     <h2>${W.conditions}</h2>
     ${conditions.length ? html`
       <dl>

@@ -2,6 +2,7 @@
 
 import { MANAGER, mayDo } from "../actions.js";
 import { ask, queryText, useAnswer, useLoaded } from "../api.js";
+import { deliveryBadge, deliveryLines, ROW_TONES, transferBadge } from "../deliveries.js";
 import { useFollowing } from "../following.js";
 import { Picker } from "../forms/controls.js";
 import { html, Panel, useContext } from "../preact.js";
@@ -9,7 +10,7 @@ import { quoted, size } from "../shared/format.js";
 import { sentence, T } from "../texts.js";
 import { eventsOf, lacksSteps, Timeline } from "../timeline.js";
 import {
-  badge, buttons, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS,
+  buttons, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS,
   pageActions, pager, section, Table, text, TimeRange, timeRange, when, word,
 } from "../widgets.js";
 import { receiptButton } from "./reports.js";
@@ -26,11 +27,12 @@ export function transfersOf(location) {
 
 /** Returns the API's filters for the page's query. A name without wildcards matches any part of a file's name. */
 function filtersOf(query) {
-  const { user, visitor, folder, kind, result } = query;
+  const { user, visitor, folder, kind, result, connection, rule } = query;
   const name = query.name?.trim();
   return {
     user, any_holder: query.any_holder && true, visitor, folder,
     name: name && (/[*?[]/.test(name) ? name : `*${name}*`), kind,
+    connection, rule, undelivered: query.undelivered && true,
     ...(result === "failed" ? { failed: true } : { result }), ...timeRange(query),
   };
 }
@@ -38,8 +40,7 @@ function filtersOf(query) {
 const commandOf = (filters) => ["transfer list", ...Object.entries(filters).filter(([, value]) => value)
   .map(([name, value]) => (value === true ? `--${name.replace("_", "-")}` : `--${name} ${quoted(value)}`))].join(" ");
 const isIndexing = (answer) => !!answer?.indexing && !answer.indexing.error;
-const toneOf = ({ result, delivery }) =>
-  (result === "failed" || delivery === "failed" ? "bad" : delivery === "retrying" && "warn");
+const toneOf = ({ result, delivery }) => ROW_TONES[result] ?? ROW_TONES[delivery];
 
 /** Says why an answer may be incomplete. */
 export const completeness = ({ indexing, indexed_since: since, warnings, removed, next }) => html`
@@ -69,9 +70,12 @@ export function Transfers({ query }) {
   const state = useAnswer("/transfers", { ...filters, before: query.before, limit: PAGE_ROWS });
   useFollowing(state, isIndexing(state.value));
   const { role } = useContext(Panel);
-  const mayOnboard = mayDo(role, "operator");
+  const isSearch = Object.values(filters).some(Boolean);
+  const isOperator = mayDo(role, "operator");
+  const named = (name, of) => html`
+    <${isOperator ? Picker : Input} name=${name} hint=${null} value=${query[name]} ...${isOperator && { of }} />`;
   const toOnboarding = html`<a class="button" href=${href("onboard")}>${T.pages.onboard}</a>`;
-  const first = emptyState(...(role === MANAGER ? WORDS.noneManaged : WORDS.none), mayOnboard && toOnboarding);
+  const first = emptyState(...(role === MANAGER ? WORDS.noneManaged : WORDS.none), isOperator && toOnboarding);
   const pageOf = ({ id, kind, matched }) =>
     href("transfer", filters.name && (matched?.length || kind === "download") ? { id, only: filters.name } : { id });
   const show = (answer) => html`
@@ -79,7 +83,7 @@ export function Transfers({ query }) {
     ${answer.other_holders && otherHolders("transfers", query)}
     <${Table} label=${T.pages.transfers} rows=${answer.transfers} sort=${!answer.next && !query.before} filter=${false}
       open=${pageOf} tone=${toneOf} primary=${["file", "result"]}
-      searched=${Object.values(filters).some(Boolean) || !!query.before}
+      searched=${isSearch || !!query.before}
       empty=${answer.indexing ? emptyState(...WORDS.noneIndexed) : first} columns=${{
         file: (_, one) => html`
           <a href=${pageOf(one)} title=${one.path}>${text(one.name || WORDS.unnamed)}</a>
@@ -91,14 +95,15 @@ export function Transfers({ query }) {
         kind: (kind) => html`${icon(kind)}${word(kind)}`,
         protocol: null,
         size: (bytes) => (bytes === null ? "" : size(bytes)),
-        result: badge,
-        delivery: (delivery) => delivery && badge(delivery),
+        result: transferBadge,
+        delivery: (_, one) => deliveryLines(one, clipped),
         reason: (_, one) => reasonOf({ ...one, detail: clipped(one.detail) }),
       }} />
     ${pager("before", answer.next)}`;
   return html`
     ${pageActions(state.value?.transfers.length > 0 && !state.value.indexing && html`
-      <a class="button" download href="/panel/transfers.csv${queryText(filters)}">${WORDS.export}</a>`)}
+      <a class="button" download href="/panel/transfers.csv${queryText(filters)}">${WORDS.export}</a>
+      ${buttons([isSearch && filters.kind !== "download" && "transferResendAll"], filters)}`)}
     <div class="transfers">
       <${Filter}>
         <${Input} name="name" label=${T.labels.file_name} placeholder=${WORDS.namePlaceholder} value=${query.name} />
@@ -108,7 +113,9 @@ export function Transfers({ query }) {
         <${Input} name="kind" type="choice" choices=${["", "upload", "download"]} value=${query.kind} />
         <${Input} name="result" type="choice" choices=${["", "failed", "pending", "ok"]} value=${query.result}
           words=${(result) => (result === "failed" ? WORDS.anyFailure : word(result))} />
+        ${role !== MANAGER && [named("connection", "connections"), named("rule", "rules")]}
         <${TimeRange} />
+        <${Input} name="undelivered" type="checkbox" value=${!!query.undelivered} />
       <//>
       <${Loaded} state=${state} show=${show} words=${commandOf(filters)} />
     </div>`;
@@ -150,14 +157,17 @@ export function Transfer({ query: { id = "?", only: name } }) {
       ${receiptButton(one, buttons([one.kind === "upload" ? "transferResend" : "downloadResend"], { id }, one.name))}
       <h2 class="subject">
         ${text(one.name || WORDS.unnamed)}
-        <span>${word(one.kind)} ${badge(one.result)}</span>
-        ${one.delivery && html`<span>${T.labels.delivery.toLowerCase()} ${badge(one.delivery)}</span>`}
+        <span>${word(one.kind)} ${transferBadge(one.result, one)}</span>
+        ${one.delivery && html`<span>${T.labels.delivery.toLowerCase()} ${deliveryBadge(one)}</span>`}
       </h2>
       ${completeness(one)}
       ${one.result === "failed" && html`
         <p class="notice bad">${WORDS.failed[one.kind]}${reasonOf(one) ? [": ", reasonOf(one)] : "."}</p>`}
       <div class="with-facts">
         <div>
+          ${one.deliveries?.length > 0 && html`
+            ${section(T.labels.delivery)}
+            <div class="card">${deliveryLines(one)}</div>`}
           ${section(WORDS.timeline)}
           ${one.only && html`
             <p class="notice">${text(WORDS.only(one.only))} ${link(WORDS.allFiles, "transfer", { id })}</p>`}

@@ -26,8 +26,8 @@ export const RULES = {
   },
   words: { broken: "broken", failing: "failing" },
   actions: {
-    ruleEnable: action("Enable", "The rule applies to activity from now on."),
-    ruleDisable: action("Disable", "The rule creates no events and inspects no uploads. Waiting events still run."),
+    ruleEnable: action("Enable", "The rule applies to activity from now on, and its waiting events run."),
+    ruleDisable: action("Disable", "The rule holds its waiting events, creates no others, and inspects no uploads."),
   },
   rules: {
     add: "Add rule", edit: "Edit", first: "Add your first rule", none: "There are no rules yet.",
@@ -86,7 +86,7 @@ export const RULES = {
     loadCurrent: "Discard my changes and load the current rule", saveAnyway: "Apply my changes to the current rule",
     save: "Save rule",
     addEffect: "The rule applies only to activity that occurs after it is saved.",
-    editEffect: "Events that are already waiting keep their old actions until you retry them.",
+    editEffect: "Waiting events follow the changed rule, from their first action that has not started.",
 
     addAction: "Add an action", moveUp: "Move up", moveDown: "Move down", remove: "Remove",
     addFailureAction: "Add a failure action", numberedByDefault: "Default: add a number to the name",

@@ -26,7 +26,8 @@ export function Filter({ label, children }) {
   useLayoutEffect(() => form.current.reset(), [location.hash]); // show the filter that is in effect
   const submit = (event) => {
     event.preventDefault();
-    const wanted = here({ ...valuesOf(event.target), sort: place().query.sort });
+    const given = Object.entries(valuesOf(event.target)).filter(([, value]) => value); // omits unchecked boxes
+    const wanted = here({ ...Object.fromEntries(given), sort: place().query.sort });
     if (wanted === location.hash) reload();
     location.hash = wanted;
   };

@@ -14,7 +14,7 @@ const TONES = {
   busy: ["pending", "waiting", "running", "next", "scanning", "uploading", "restoring", "reading", "comparing",
     "building", "auditing"],
   warn: ["degraded", "suspect", "filling", "unknown", "incomplete", "retrying", "expired", "late", "draining",
-    "leaving", "partial", "paused", "at-risk", "silent", "sweeping", "slow", "behind"],
+    "leaving", "partial", "paused", "at-risk", "silent", "sweeping", "slow", "behind", "held"],
   bad: ["no-quorum", "blind", "dead", "full", "stalled", "stuck", "lost", "revoked", "damaged", "failed", "refused",
     "interrupted", "missed", "open", "error", "broken"],
 };

@@ -5,7 +5,9 @@ Each test gets an empty directory or bucket of its own (directories.py).
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 import pytest
@@ -84,3 +86,31 @@ def azure_partner(azurite: Azurite) -> ContainerPartner:
 def each_partner(request: pytest.FixtureRequest) -> Partner:
     """Runs the test once with each kind of server."""
     return request.getfixturevalue(f"{request.param}_partner")
+
+
+@pytest.fixture
+def gpg():
+    """Runs gpg in a keyring with one key."""
+    with TemporaryDirectory(ignore_cleanup_errors=True) as home:
+
+        def run(words, data=b""):
+            return subprocess.run(
+                [
+                    "gpg",
+                    "--homedir",
+                    home,
+                    "--batch",
+                    "--pinentry-mode",
+                    "loopback",
+                    "--passphrase",
+                    "",
+                    *words.split(),
+                ],
+                input=data,
+                capture_output=True,
+                check=True,
+            ).stdout
+
+        run("--quick-generate-key partner future-default default never")
+        yield run
+        subprocess.run(["gpgconf", "--homedir", home, "--kill", "gpg-agent"], check=True)

@@ -2,6 +2,7 @@
 
 import { AS2_CHOICES } from "./actions.js";
 import { useAnswer } from "../../api.js";
+import { undeliveredLink } from "../../deliveries.js";
 import { html } from "../../preact.js";
 import { quoted } from "../../shared/format.js";
 import { T } from "../../texts.js";
@@ -63,7 +64,7 @@ function Connection({ query: { name = "?" } }) {
       state: stateOf(one), paused_since: one.paused && when(one.paused.since),
       paused_until: one.paused && (one.paused.until ? when(one.paused.until) : WORDS.untilResumed),
       down_since: one.down && when(one.down.since), next_probe: one.down && !one.paused && when(one.down.next_probe),
-      waiting_events: one.waiting, parallel_pushes: one.parallel,
+      waiting_events: one.waiting, held_events: one.held, failed_events: one.failed, parallel_pushes: one.parallel,
       server_url: code(one.url), protocol: one.protocol, endpoint: one.s3_endpoint,
       region: one.s3_region, trusts: one.trusts.length && one.trusts.map((line) => html`<div>${text(line)}</div>`),
       ssh_rsa: one.ssh_rsa, legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse,
@@ -82,7 +83,8 @@ function Connection({ query: { name = "?" } }) {
       ${pageActions(buttons(actions, subjectOf(one), one.name))}
       ${problems(one)}
       ${one.last_use?.error && errorNotice(WORDS.lastError(one.last_use))}
-      ${facts(Object.fromEntries(Object.entries(values).filter(([, value]) => value)))}`;
+      ${facts(Object.fromEntries(Object.entries(values).filter(([, value]) => value)))}
+      <p class="links">${undeliveredLink({ connection: one.name })}</p>`;
   };
   const answer = useAnswer(`/connections/${encodeURIComponent(name)}`);
   return html`<${Loaded} state=${answer} show=${show} words="connection show ${quoted(name)}" />`;

@@ -53,6 +53,7 @@ export const TEXTS = {
     without_key: "Remove the stored private key", used_by: "Used by", last_use: "Last use", trusts: "Trusts",
     stored_secrets: "Stored secrets", legacy_algorithms: "Allow legacy algorithms", file_mode: "Mode of new files",
     parallel_pushes: "Concurrent pushes", pause_for: "Duration", waiting_events: "Waiting events",
+    held_events: "Held events", failed_events: "Failed events",
     paused_since: "Paused since", paused_until: "Paused until", down_since: "Down since", next_probe: "Next probe",
   },
   hints: {
