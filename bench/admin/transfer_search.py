@@ -5,12 +5,16 @@ without the commands that would cause their records, and keeps the last 20,000 r
 from the page cache. Each session belongs to one of 1,000 users, uploads two files and downloads one of them. A third of
 the sessions are those of one user, whose files have their own prefix and suffix. One upload in 200 is refused.
 
+With --rules, one rule reports each upload and another pushes it to its user's own connection, the busy user's under a
+new name. One connection is paused, and one push in 500 fails. Ten million transfers are then 53.3 million records.
+
 It prints one line of JSON. The searches of the audit log are timed twice, without the index and with it.
 """
 
 from __future__ import annotations
 
 import argparse
+import itertools
 import json
 import random
 import resource
@@ -19,7 +23,6 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from hashlib import sha256
-from itertools import islice
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -27,9 +30,10 @@ from typing import Any
 import trio
 
 from raftmft.core.audit import packs
+from raftmft.core.audit.kinds import ActionStep, EventChange
 from raftmft.core.audit.log import FIELDS, line_of
 from raftmft.core.audit.query import keys_of
-from raftmft.core.commands import FeatureRaise, MemberBoot
+from raftmft.core.commands import ConnectionSet, FeatureRaise, MemberBoot
 from raftmft.core.levels import LEVELS
 from raftmft.features.audit.api import AuditApi
 from raftmft.features.audit.reading import AuditReader
@@ -42,6 +46,7 @@ FOLDERS = 100
 UNPACKED = 20_000
 ROUNDS = 5
 ENOUGH_S = 1.0
+PAUSED = "partner7"
 RARE_USER = "auditor"
 RARE_NAME = "Annual Report.pdf"
 SEARCHES: dict[str, dict[str, str]] = {
@@ -68,6 +73,27 @@ SEARCHES: dict[str, dict[str, str]] = {
     "downloads, absent name": {"kind": "download", "name": "*nowhere*"},
     "folder": {"folder": "folder7"},
 }
+DELIVERY_SEARCHES: dict[str, dict[str, str]] = {
+    "undelivered": {"undelivered": "true"},
+    "common rule": {"rule": "report"},
+    "rare rule": {"rule": f"to-{RARE_USER}"},
+    "common connection": {"connection": "bulk"},
+    "ordinary connection": {"connection": "partner8"},
+    "rare connection": {"connection": RARE_USER},
+    "absent connection": {"connection": "unused"},
+    "undelivered, paused connection": {"undelivered": "true", "connection": PAUSED},
+    "undelivered, absent": {"undelivered": "true", "rule": "report"},
+    "undelivered, absent name": {"undelivered": "true", "name": "*nowhere*"},
+    "common remote name": {"name": "*.pgp"},
+    "absent remote name": {"name": "invoice-0.xml.pgp"},
+    "common rule, absent name": {"rule": "report", "name": "*nowhere*"},
+    "common rule, absent folder": {"rule": "report", "folder": "nowhere"},
+    "rule and connection that never meet": {"rule": "report", "connection": "bulk"},
+    "connection and user that never meet": {"connection": "bulk", "user": "partner8"},
+    "connection and name that never meet": {"connection": "bulk", "name": "*.csv"},
+    "connection and remote name that never meet": {"connection": "partner8", "name": "*.pgp"},
+    "rule and kind that never meet": {"rule": "report", "kind": "download"},
+}
 AUDIT_QUERIES = {
     "ordinary user": {"user": "partner7"},
     "rare user": {"user": RARE_USER},
@@ -83,10 +109,27 @@ AUDIT_SEARCHES = {
 Fields = tuple[Any, ...]
 
 
-def sessions(index: int, rare_at: int) -> Iterator[Fields]:
+def rule_records(upload: Fields, event: int, is_refused: bool) -> Iterator[Fields]:
+    """Yields the records of the two rules for an upload. The attempts have the two following Raft indexes."""
+    index, time_ms, _, user, path, label = upload[:6]
+    stored = f"ok: stored as /in{path}{'.pgp' if user == 'bulk' else ''}"
+    push = f"push to sftp://us@{user}.example (connection {user})"
+    pushed = ActionStep(event + 1, index, 1, 1, 1, push), "failed: the server refuses it" if is_refused else stored
+    records = [
+        (index, "report", EventChange(event, index, "waiting"), "ok"),
+        (index, f"to-{user}", EventChange(event + 1, index, "waiting", (user,)), "ok"),
+        (index + 1, "report", ActionStep(event, index, 1, 1, 1, "webhook https://erp.example"), "ok: HTTP 200"),
+        *([] if user == PAUSED else [(index + 2, f"to-{user}", *pushed)]),
+    ]
+    for at, rule, target, outcome in records:
+        yield (at, time_ms, "action", f"rule:{rule}", label or f"/{user}{path}", target.text, *[None] * 5, outcome)
+
+
+def sessions(index: int, rare_at: int, has_rules: bool) -> Iterator[Fields]:
     """Yields records from a Raft index on. The session that begins at or after `rare_at` has the rare values."""
     rng = random.Random(1)
     time_ms = NOW_MS
+    events = itertools.count(1, 2)
     while True:
         number = rng.randrange(USERS)
         is_bulk = rng.random() < 1 / 3
@@ -115,15 +158,18 @@ def sessions(index: int, rare_at: int) -> Iterator[Fields]:
         for kind, its_path, target, *rest in steps:
             index = index + 1
             time_ms = time_ms + rng.getrandbits(12)
-            yield (index, time_ms, kind, user, its_path, target, *who, *rest)
+            yield (record := (index, time_ms, kind, user, its_path, target, *who, *rest))
+            if has_rules and kind == "publish":
+                yield from rule_records(record, next(events), rng.random() < 0.002)
+                index += 2
 
 
-def write_log(world: World, records: int, folder: Path) -> None:
+def write_log(world: World, records: int, folder: Path, has_rules: bool = False) -> None:
     """Extends the world's audit log to this many records. Each pack is a file in `folder`, named by its id."""
     state = world.machine._state
     db = world.machine._db
     earlier = [tuple(record[name] for name in FIELDS) for record in world.machine.audit.query()]
-    new = sessions(state.applied, records // 3)
+    new = sessions(state.applied, records // 3, has_rules)
     count = 0
     head = bytes(32)
     last = earlier[-1]
@@ -131,7 +177,7 @@ def write_log(world: World, records: int, folder: Path) -> None:
     db.execute("DELETE FROM audit")
     while count < records:
         is_packed = records - count >= UNPACKED + packs.MAX_RECORDS
-        batch = [*earlier, *islice(new, (packs.MAX_RECORDS if is_packed else records - count) - len(earlier))]
+        batch = [*earlier, *itertools.islice(new, (packs.MAX_RECORDS if is_packed else records - count) - len(earlier))]
         lines = [line_of(fields) for fields in batch]
         previous = head
         earlier = []
@@ -161,8 +207,11 @@ def write_log(world: World, records: int, folder: Path) -> None:
             db.execute("INSERT INTO audit_blooms VALUES (?,?)", (last[0], packs.bloom_of(keys)))
         else:
             db.executemany(
-                "INSERT INTO audit VALUES (?,0,?,?,?,?,?,?,?,?,?,?,?,?)",
-                [(*fields, chained) for fields, chained in zip(batch, hashes, strict=True)],
+                "INSERT INTO audit VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?)",
+                [
+                    (fields[0], number, *fields[1:], chained)
+                    for number, (fields, chained) in enumerate(zip(batch, hashes, strict=True))
+                ],
             )
         count += len(batch)
     state.audit_count = count
@@ -208,7 +257,7 @@ def cpu_s() -> float:
     return time.process_time() + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
-async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
+async def measure(folder: Path, records: int, compares: bool, has_rules: bool) -> dict[str, Any]:
     async def fetch(chunk_id: bytes) -> bytes:
         return (folder / chunk_id.hex()).read_bytes()
 
@@ -216,7 +265,8 @@ async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
     for member in MEMBERS:
         world.ok(MemberBoot(member.id, b"nonce", "1", LEVELS[-1].number))
     world.ok(FeatureRaise(LEVELS[-1].number))
-    write_log(world, records, folder)
+    world.ok(ConnectionSet("unused", json.dumps({"url": "sftp://us@unused.example"})))
+    write_log(world, records, folder, has_rules)
     reader = AuditReader(world.machine.path, fetch)
     path = folder / "transfers.db"
     transfers = Transfers(path, world.state, world.barrier, reader)
@@ -240,6 +290,10 @@ async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
     size = sum(file.stat().st_size for file in folder.glob("transfers.db*"))
     (rare,) = (await client.get("/api/v1/transfers", user=RARE_USER, kind="download"))["transfers"]
     searches = {**SEARCHES, "absent name, since a time": {"name": "*nowhere*", "since": rare["time"]}}
+    if has_rules:
+        searches |= DELIVERY_SEARCHES
+        searches["common connection, deep page"] = {"connection": "bulk", "before": rare["id"]}
+        searches["undelivered, deep page"] = {"undelivered": "true", "before": rare["id"]}
     return {
         "records": records,
         "build, s": round(build_s, 1),
@@ -256,10 +310,14 @@ async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--records", type=int, default=10_000_000, help="records in the audit log")
+    parser.add_argument("--rules", action="store_true", help="let rules deliver the uploads, and search for that")
     parser.add_argument("--no-comparison", action="store_true", help="do not time the audit log without the index")
     parser.add_argument("--dir", help="directory for the data, on a real disk (default: the temporary directory)")
 
 
 def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
-        print(json.dumps(trio.run(measure, Path(folder), options.records, not options.no_comparison)), flush=True)
+        print(
+            json.dumps(trio.run(measure, Path(folder), options.records, not options.no_comparison, options.rules)),
+            flush=True,
+        )
