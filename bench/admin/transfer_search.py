@@ -46,6 +46,7 @@ FOLDERS = 100
 UNPACKED = 20_000
 ROUNDS = 5
 ENOUGH_S = 1.0
+POLL_S = 0.2
 PAUSED = "partner7"
 RARE_USER = "auditor"
 RARE_NAME = "Annual Report.pdf"
@@ -284,6 +285,7 @@ async def measure(folder: Path, records: int, compares: bool, has_rules: bool) -
             nursery.start_soon(transfers.run)
         while progress := (await client.get("/api/v1/transfers", limit=1))["indexing"]:
             assert not progress["error"], progress
+            await trio.sleep(POLL_S)  # the child process has a low priority
         build_s = time.perf_counter() - began_s
         nursery.cancel_scope.cancel()
     build_cpu_s = cpu_s() - began_cpu_s

@@ -45,6 +45,7 @@ _CLASSES = {one: number for number, one in enumerate(product((False, True), KIND
 _KEY = struct.Struct("=Q")
 _USER_BITS = 32
 _FOLDER_BITS = 24
+_CLASS_SHIFT = _USER_BITS + _FOLDER_BITS
 _USER_OFFSET = _KEY.pack(1).index(1) // 4 * 4
 _TAGGED = 2
 """Is added to the field for the blocks of deliveries."""
@@ -205,8 +206,14 @@ class BlockSearch:
         ranges = []
         slots = [(0, 1 << _FOLDER_BITS)] if slots is None else slots
         if own is None:
-            for number, (low, high) in product(self._classes, slots):
-                ranges.append((bisect_left(keys, _key(number, low, 0)), bisect_left(keys, _key(number, high, 0))))
+            at = 0
+            while at < len(keys):  # a block has only a few of the classes
+                number = keys[at] >> _CLASS_SHIFT
+                base = number << _CLASS_SHIFT
+                for low, high in slots if number in self._classes else ():
+                    first = bisect_left(keys, base + (low << _USER_BITS), at)
+                    ranges.append((first, bisect_left(keys, base + (high << _USER_BITS), first)))
+                at = bisect_left(keys, base + (1 << _CLASS_SHIFT), at)
             return [(first, end) for first, end in ranges if first < end]
         for section in own:
             number, slot = divmod(keys[section] >> _USER_BITS, 1 << _FOLDER_BITS)
@@ -229,7 +236,7 @@ class BlockSearch:
 
 
 def _key(number: int, slot: int, user: int) -> int:
-    return ((number << _FOLDER_BITS) + slot) << _USER_BITS | user
+    return (number << _FOLDER_BITS | slot) << _USER_BITS | user
 
 
 def _user_hash(user: str) -> int:
@@ -298,15 +305,15 @@ def _build(entries: list[_Entry], tags: str, field: int) -> Block:
         if key != last_key:
             keys.append(last_key := key)
             starts.extend((position, len(rows)))
-        for text in (path, alias, label) if field == PATHS else (path, alias):
-            if text is not None:
-                line = (text if field == PATHS else text[text.rfind("/") + 1 :]).lower().replace("\n", " ")
+        texts = [(text, row) for text in (path, alias, label if field == PATHS else None) if text is not None]
+        if remote:
+            texts += [(text, row | _REMOTE) for text in remote.splitlines()]
+        first = len(lines)
+        for text, marked_row in texts:
+            line = (text if field == PATHS else text[text.rfind("/") + 1 :]).lower().replace("\n", " ")
+            if marked_row == row or line not in lines[first:]:  # most files are pushed under their own name
                 lines.append(line)
-                rows.append(row)
+                rows.append(marked_row)
                 position += len(line) + 1
-        for text in remote.lower().splitlines() if remote else ():
-            lines.append(text if field == PATHS else text.rpartition("/")[2])
-            rows.append(row | _REMOTE)
-            position += len(lines[-1]) + 1
     starts.extend((position, len(rows)))
     return Block(keys.tobytes(), tags, starts.tobytes(), rows.tobytes(), "\n".join(lines) + "\n")
