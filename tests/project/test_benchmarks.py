@@ -133,7 +133,7 @@ def test_audit_log(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_transfer_search(tmp_path: Path) -> None:
-    (line,) = run("transfer-search", "--records", "30000", "--dir", str(tmp_path))
+    (line,) = run("transfer-search", "--rules", "--records", "30000", "--dir", str(tmp_path))
     assert json.loads(line)["transfer list, ms"]["rare infix"] > 0
 
 

@@ -20,6 +20,7 @@ from raftmft.core.command import EXPECTED_FILES, RELEASE_0_7, Handlers
 from raftmft.core.rules.commands import EventAttempt, EventRetry
 from raftmft.core.rules.destinations.names import CONNECTION
 from raftmft.core.rules.events import DONE, Event, Events
+from raftmft.core.rules.file_lists import ENTRY, FOR_EACH_FILE
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.settings import ClusterSettings
 from raftmft.text.display import clipped
@@ -53,6 +54,9 @@ class EventAttempts:
         """Records an attempt at the event's current step. The event's file is the one that the step works on."""
         actions = self._registry.spec_of(event.version)["actions"]
         kind = actions[event.step]["line"].partition(" ")[0]
+        is_of_entry = ENTRY in event.facts and kind in FOR_EACH_FILE
+        if action in ("", kind) and is_of_entry and self._settings.level >= RELEASE_0_7:
+            action = kind + ActionStep.entry_text(*event.facts[ENTRY])  # or the step would seem to be finished
         step = ActionStep(
             event.id,
             event.facts["index"],

@@ -13,6 +13,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import RELEASE_0_6
 from raftmft.core.levels import CURRENT
 from raftmft.core.rules.destinations.commands import ConnectionPause
+from raftmft.core.rules.reruns.commands import ResentFile, TransferResend
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules.batches import BatchScheduler
 from raftmft.features.rules.reruns.resends import ResendApi
@@ -88,6 +89,33 @@ class Site(Indexed):
     async def resend(self, name="a", **body):
         await self.api.do("POST", f"{LIST}/{(await self.shown(name))['id']}/resend", body)
         return self.machine.events.page()[0].id
+
+    async def resend_to(self, connection):
+        """Resends every upload to one connection, in one entry. Returns the new events."""
+        uploads = self.transfers()
+        files = [
+            ResentFile(
+                key=one.key,
+                user=one.user,
+                location=one.location,
+                size=one.size,
+                digest=one.digest,
+                version=one.record_index,
+                time_ms=one.time_ms,
+                arrival=one.record_index,
+            )
+            for one in uploads
+        ]
+        listed = ",".join(one.id for one in uploads)
+        self.ok(
+            TransferResend(
+                transfer=f"{listed} to {connection}",
+                rule="r",
+                rule_version=self.machine.rules.all["r"].version,
+                files=tuple(files),
+            )
+        )
+        return [event.id for event in self.machine.events.page(state="waiting")]
 
 
 @pytest.fixture
@@ -172,6 +200,40 @@ async def test_a_resend_can_complete_a_delivery_but_cannot_undo_it(site):
     site.push(second, error="refused")
     assert await site.states() == ["done", "r done failed"]
     assert await site.names(undelivered="true") == await site.names(failed="true") == []
+
+
+async def test_a_resend_to_one_connection_leaves_the_file_undelivered_to_the_others(site):
+    site.pushing("r", "bank", "tax (EU)")
+    site.send("a")
+    site.push(1, error="refused")
+    site.ok(c.EventRetry((1,), drop=True))
+    results = []
+    for connection in ("bank", "tax (EU)"):
+        (number,) = await site.resend_to(connection)
+        for step in ("bank", "tax (EU)"):
+            site.push(number, step) if step == connection else site.attempt(number)
+        results.append((await site.states(), await site.names(connection=connection, undelivered="true")))
+    assert results == [(["failed", "r failed"], []), (["done", "r done"], [])]
+
+
+async def test_resends_of_one_path_in_one_entry_belong_to_their_own_transfers(site):
+    site.policy(versions=2)
+    site.pushing("r", "bank")
+    for number in (1, 2):
+        site.send("f/a", number)
+        site.push(number)
+    await site.resend_to("bank")
+    assert [(one["size"], one["deliveries"][0]["event"]) for one in await site.listed()] == [(2, 4), (1, 3)]
+
+
+async def test_the_files_of_a_moved_directory_wait_in_their_open_batch(site):
+    site.pushing("r", "bank", batch_marker="*.done", folders=["f"])
+    site.ok(c.Mkdir(site.ann, path("new")))
+    site.send("new/a")
+    site.send("new/b")
+    site.now_ms += WAIT_MS + 1
+    site.ok(site.move("new", "f/new"))
+    assert await site.names(connection="bank", undelivered="true") == ["b", "a"]
 
 
 async def test_a_file_is_undelivered_only_to_the_connections_with_a_remaining_push(site):

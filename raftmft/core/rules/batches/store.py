@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import ACTION, FILE_ADDED, FILE_REMOVED, BatchChange
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_6
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, RELEASE_0_7
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.detached import REQUEST
@@ -237,8 +237,8 @@ class BatchStore:
             sum(facts["size"] for facts, _ in files),
             batch.event,
         )
-        if len(files) == 1:
-            self.record(batch._replace(used=batch.used + 1), 1)
+        if len(files) == 1 or self._settings.level >= RELEASE_0_7:
+            self.record(batch._replace(used=batch.used + len(files)), len(files))
 
     def remove(self, batch: Batch, entry: BatchEntry, why: str) -> None:
         """Takes a file out of a batch, and says why in the audit log."""

@@ -82,13 +82,19 @@ class Actions:
             return
         writer.step(resent.key, record, "forced" if resent.is_forced else "resent", location, detail=resent.rule)
         self._db.execute("INSERT OR REPLACE INTO reports VALUES (?,?,?)", (record.idx, location, resent.key))
+        # One entry can resend several uploads of a location. Their events follow in the same order.
+        writer.note(record, f"resent {location}", [*(writer.take_note(record, f"resent {location}") or ()), resent.key])
 
     def _changed(self, record: NumberedRecord, change: EventChange) -> None:
         event = change.event
         if record.path.endswith("/"):  # an open batch, which has no file of its own
             self._db.execute("INSERT OR IGNORE INTO events (id, owner, transfer) VALUES (?,0,0)", (event,))
-        elif change.state != WITHDRAWN:
-            self._add(record, event, change.cause, *self.transfers_of(event, record.path, change.cause))
+        elif change.state != WITHDRAWN and not self._has_row(event):
+            resent = self._writer.take_note(record, f"resent {record.path}")
+            if resent:
+                self._writer.note(record, f"resent {record.path}", resent[1:])
+            owner, transfer = (resent[0], resent[0]) if resent else self.transfers_of(event, record.path, change.cause)
+            self._add(record, event, change.cause, owner, transfer)
         self._update(
             event,
             state=change.state,
@@ -119,10 +125,13 @@ class Actions:
         is_last = (step.is_last and outcome != SENT) or result.answer == _NOTHING_LEFT
         self._set_outcome(step.event, result, DONE if is_last else WAITING)
 
+    def _has_row(self, event: int) -> bool:
+        return self._db.execute("SELECT 1 FROM events WHERE id = ?", (event,)).fetchone() is not None
+
     def _add(self, record: NumberedRecord, event: int, cause: int, owner: int, transfer: int) -> None:
         """Adds the row of an event, unless it has one."""
         rule = record.user.removeprefix("rule:")
-        if owner and not self._db.execute("SELECT 1 FROM events WHERE id = ?", (event,)).fetchone():
+        if owner and not self._has_row(event):
             self._db.execute(
                 "INSERT INTO events (id, owner, transfer, rule, location) VALUES (?,?,?,?,?)",
                 (event, owner, transfer, rule, self._first_location(record, cause, transfer)),

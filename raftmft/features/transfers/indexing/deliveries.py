@@ -43,11 +43,8 @@ def derive(db: sqlite3.Connection, transfer: int) -> list[Delivery]:
     ):
         pending = tuple(names_in(remaining)) if state in UNDELIVERED else ()
         latest = Delivery(rule, event, state, reason, (*names_in(reached), *pending), "", pending)
-        if (earlier := files[rule].get(location)) is not None:
-            latest = latest._replace(connections=earlier.connections + latest.connections)
-            if earlier.state == DONE:
-                latest = latest._replace(state=DONE, resend=state, pending=())
-        files[rule][location] = latest
+        earlier = files[rule].get(location)
+        files[rule][location] = _followed(earlier, latest) if earlier else latest
     return [_combined(list(files[rule].values())) for rule in sorted(files)]
 
 
@@ -67,6 +64,16 @@ def decode(text: str | None) -> tuple[Delivery, ...]:
         Delivery(rule, event, state, cause, tuple(connections), resend, tuple(pending))
         for rule, event, state, cause, connections, resend, pending in (json.loads(text) if text else ())
     )
+
+
+def _followed(earlier: Delivery, latest: Delivery) -> Delivery:
+    connections = earlier.connections + latest.connections
+    if earlier.state == DONE:
+        return latest._replace(state=DONE, resend=latest.state, connections=connections, pending=())
+    left_out = tuple(name for name in earlier.pending if name not in latest.connections)
+    if left_out and latest.connections and set(latest.connections) <= set(earlier.connections):
+        return earlier._replace(pending=left_out + latest.pending)  # a resend to only some of the connections
+    return latest._replace(connections=connections)
 
 
 def _combined(files: list[Delivery]) -> Delivery:
