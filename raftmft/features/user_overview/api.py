@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.command import RELEASE_0_7
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.machine.state_machine import Machine
@@ -222,14 +223,16 @@ def _undelivered(view: ConfigView, user: str, expectations: Reasons) -> Iterator
         (at for (at,) in view.rows("SELECT at FROM removed_senders WHERE name = ?", user)),
         default=-1,
     )
+    is_held = "hold != ''" if view.level >= RELEASE_0_7 else "0"
     failing = view.rows(
-        f"SELECT state, rule, count(*) FROM events WHERE {EVENT_USER} = ? AND {FAILING} "
-        f"AND {_CAUSED_AT} > ? GROUP BY +state, rule",
+        f"SELECT iif({is_held}, 'held', state), rule, count(*) FROM events WHERE {EVENT_USER} = ? AND {FAILING} "
+        f"AND {_CAUSED_AT} > ? GROUP BY 1, rule",
         user,
         removed_at,
     )
     for state, kind, outcome in (
         ("failed", "failed-events", "failed"),
+        ("held", "held-events", "will wait for your decision"),
         ("waiting", "retrying-events", "will be retried after an error"),
     ):
         if rules := {rule: count for found, rule, count in failing if found == state}:

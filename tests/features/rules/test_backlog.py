@@ -12,7 +12,6 @@ from raftmft.core.old_logs.commands import EventStep
 from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.destinations.commands import DestinationReport
 from raftmft.core.rules.destinations.health import REFUSED
-from raftmft.core.rules.holds import EventHolds
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.features import base
 from raftmft.features.overview.outstanding import waiting_events
@@ -50,7 +49,8 @@ class Site(World):
         self.ok(EventStep(event, self.machine.events.get(event).turn, error, delay_ms))
 
     def hold(self, event, kind):
-        EventHolds(self.machine._state, self.machine.events, MagicMock()).hold(self.machine.events.get(event), kind, "")
+        self.attempt(event, "ask the partner")
+        self.machine._db.execute("UPDATE events SET hold = ? WHERE id = ?", (kind, event))
 
     def break_down(self, connection):
         self.ok(DestinationReport(f"connection {connection}", REFUSED, began=1 << 40, error="wrong password"))

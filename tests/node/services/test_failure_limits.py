@@ -118,6 +118,15 @@ def node() -> Iterator[Node]:
     made.machine.abandon()
 
 
+@pytest.mark.parametrize(("level", "reason"), [(15, "connection lost"), (16, "ended by server")])
+async def test_members_of_the_previous_release_get_only_reasons_that_they_know(level: int, reason: str) -> None:
+    node = Node(level)
+    node.report("upload", "a", "ended by server")
+    await node.service.end_session(node.session)
+    assert node.records("outcome") == [(f"{reason}: why",)]
+    node.machine.abandon()
+
+
 async def test_records_name_the_path_and_the_folder_as_other_records_do(node: Node) -> None:
     node.ok(
         c.Arrange(
