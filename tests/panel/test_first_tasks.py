@@ -87,7 +87,7 @@ def test_partners_see_only_their_own_files_and_their_server_gets_only_real_ones(
         wait_for_rules()
         delivered = sftp_partner.files()
         assert {name: content.decode() for name, content in delivered.items()} == {
-            "stock.converted.txt": f"{day}\r\n",
+            "stock.txt": f"{day}\r\n",
             **{f"demo/{name}.txt": f"for {name} on {day}" for name in PARTNERS},
             **{f"{name}/order.xml": f"from {name} on {day}" for name in PARTNERS},
         }

@@ -143,7 +143,7 @@ def open_and_save_every_kind(page, ann):
         rules[{"inspect": "scans", "schedule": "scheduled"}.get(fields.get("on", [""])[0], "others")][0].append(line)
     for name, (lines, fields) in rules.items():
         path = f"/api/v1/rules/{name}"
-        body = {"name": name, "on": ["upload"], "actions": lines, **fields}
+        body = {"name": name, "on": ["upload"], "actions": lines, "results": "visible", **fields}
         assert ann.ask("POST", "/api/v1/rules", body).status == 200
         before = ann.ask("GET", path).json
         if name in tiers.scaled(["scans"], rules):
