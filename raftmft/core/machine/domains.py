@@ -165,7 +165,9 @@ class Domains:
         preconditions = Preconditions(state, fs.namespace, fs.uploads, self._handlers)
         archives = Archives(state, fs.namespace, fs.opens.downloads, audit)
         self.as2 = As2Domain(context, fs, identity, rules, inspection, self._handlers)
-        rules.holds.is_unanswered = self.as2.messages.is_unanswered
+        rules.holds.may_have_arrived = lambda event: (
+            bool(actions.deliveries.unconfirmed(event.id)) or self.as2.messages.is_unanswered(event.id)
+        )
         self.batches.is_unconfirmed = lambda event: (
             bool(actions.deliveries.unconfirmed(event.id)) or self.as2.messages.is_unsettled(event.id, event.state)
         )

@@ -17,7 +17,6 @@ from raftmft.core.command import Handlers
 from raftmft.core.rules import retries
 from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventRetry, EventsConfirm, EventsHold
-from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.event import HELD, Event
 from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, HELD_MS, MAX_RETRIED, Events
 from raftmft.core.rules.file_lists import DEFERRED_HOLD
@@ -71,22 +70,16 @@ def changed_since(db: sqlite3.Connection, location: str, since_ms: int) -> list[
 
 
 class EventHolds:
-    """Applies EventsHold and EventsConfirm. `is_unanswered` says whether an event's AS2 message may have arrived."""
+    """Applies EventsHold and EventsConfirm."""
 
-    def __init__(
-        self, state: State, registry: RuleRegistry, events: Events, attempts: EventAttempts, deliveries: Deliveries
-    ) -> None:
+    def __init__(self, state: State, registry: RuleRegistry, events: Events, attempts: EventAttempts) -> None:
         self._state = state
         self._registry = registry
         self._events = events
         self._attempts = attempts
-        self._deliveries = deliveries
-        self.is_unanswered: Callable[[int], bool] = lambda event: False
-        self.handlers: Handlers = {EventsHold: self._hold_all, EventsConfirm: self._confirm}
-
-    def may_have_arrived(self, event: Event) -> bool:
+        self.may_have_arrived: Callable[[Event], bool] = lambda event: False
         """Returns whether an attempt at the current step has sent its file, and got no answer."""
-        return bool(self._deliveries.unconfirmed(event.id)) or self.is_unanswered(event.id)
+        self.handlers: Handlers = {EventsHold: self._hold_all, EventsConfirm: self._confirm}
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def hold(self, event: Event, kind: str, reason: str) -> None:

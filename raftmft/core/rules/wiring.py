@@ -9,7 +9,6 @@ from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.backlog import Backlog
 from raftmft.core.rules.blocks import BlockEvents
-from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.departures import Departures
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.failures import Failures
@@ -31,7 +30,7 @@ class RulesDomain:
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
         self.attempts = EventAttempts(settings, self.registry, self.events, audit)
-        self.holds = EventHolds(state, self.registry, self.events, self.attempts, Deliveries(state, fs.namespace))
+        self.holds = EventHolds(state, self.registry, self.events, self.attempts)
         self.following = Following(state, self.registry, self.events, self.holds)
         self.waits = Waits(state, self.registry, self.events, self.attempts, self.holds)
         self.failures = Failures(state, settings, self.registry, self.events)
