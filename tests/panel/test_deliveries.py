@@ -105,6 +105,7 @@ def test_the_search_for_undelivered_files_finds_all_that_a_stopped_partner_lacks
 
     for place in ("connection?name=stopped", "rule?name=to-stopped"):
         visit(page, place)
+        check_layout(page)
         page.get_by_role("link", name="Show undelivered transfers").click()
         expect(page.locator("td.file")).to_have_text(undelivered)
     cluster.run("event", "drop", "--rule", "to-stopped", "--waiting", "--yes")

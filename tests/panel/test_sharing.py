@@ -11,6 +11,7 @@ import pytest
 from playwright.sync_api import expect
 
 from raftmft.core.options import ALWAYS_KEY
+from raftmft.features.transfers.export import CSV_HEADER
 from tests.support.browser.accessibility import faults
 from tests.support.browser.inputs import hits
 from tests.support.browser.people import Person
@@ -304,6 +305,9 @@ def test_a_manager_sees_only_its_own_users_and_permitted_pages(stranger, cluster
     expect(page.get_by_role("group", name="Connection sheet")).to_contain_text("carrier@")
     for path in ("events", "audit.csv", "audit.jsonl", "backup", "export.json", "export.yaml"):
         assert meg.ask("GET", f"/panel/{path}").status == 403
+    cluster.sftp("n1", f"put {__file__} not-hers.txt\n")
+    assert b"not-hers.txt" in ann.ask("GET", "/panel/transfers.csv").body
+    assert meg.ask("GET", "/panel/transfers.csv").body.decode() == CSV_HEADER
     page.get_by_role("button", name="Sign out").click()
     expect(page.get_by_label("One-time code")).to_be_visible()
     assert not [path for path, status in answers if status >= 400]

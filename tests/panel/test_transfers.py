@@ -118,7 +118,7 @@ def test_the_panel_shows_a_refused_upload_a_failed_delivery_and_a_missed_file(pa
     # Why was the upload refused?
     visit(page, "user?name=demo")
     page.get_by_role("main").get_by_role("link", name="Transfers").click()
-    expect(row(page, "orders-31.csv").locator(".delivery")).to_have_text("failed")
+    expect(row(page, "orders-31.csv").locator(".delivery .badge")).to_have_text("failed")
     expect(row(page, "setup.exe")).to_contain_text("name not allowed")
     check_layout(
         page, row(page, "setup.exe").locator(".result .badge"), row(page, "orders-31.csv").locator(".delivery .badge")
@@ -149,7 +149,7 @@ def test_the_panel_shows_a_refused_upload_a_failed_delivery_and_a_missed_file(pa
         picture_timeline(page, cluster, f"get done/orders-31.csv {tmp_path}\n")
     page.get_by_role("link", name="/demo/done/orders-31.csv").click()
     page.locator(".links").get_by_role("link", name="Transfers").click()
-    expect(page.locator("td.delivery").last).to_have_text("done")
+    expect(page.locator("td.delivery .badge").last).to_have_text("done")
 
     open_from_front_page(page, "Show failed events")
     row(page, "orders-29.csv").get_by_role("checkbox").check()
