@@ -208,6 +208,7 @@ async def test_a_removal_holds_the_events_of_each_version_until_held_ones_are_re
     listed = await node.events.do("GET", "/api/v1/events?state=held")
     assert [event["hold"] for event in listed["events"]] == ["held", "held"]
     node.down = set()
+    await node.events.do("POST", "/api/v1/events/drop", {"id": 1})
     await node.events.do("POST", RETRY, {"rule": "r", "held": True})
     assert await node.settle(2) == "done"
 
