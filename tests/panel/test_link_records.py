@@ -27,7 +27,8 @@ def test_the_record_names_the_recipient_and_no_later_user_inherits_it(cluster, p
 
     def steps(name):
         (upload,) = transfers(f"kind=upload&name={name}")
-        return [step["text"] for step in ann.ask("GET", f"/api/v1/transfers/{upload['id']}").json["timeline"]]
+        timeline = ann.ask("GET", f"/api/v1/transfers/{upload['id']}").json["timeline"]
+        return [step["text"] for step in timeline if step["step"] != "unmatched"]
 
     def managed():
         return [one["id"] for one in manager.ask("GET", "/api/v1/link-history").json["links"]]

@@ -113,6 +113,10 @@ def test_the_timeline_of_a_file_in_a_batch_has_only_its_own_message(site, peer):
     )
     first, *_ = (receive(site, peer, name, b"the same") for name in ("part1", "part2", "end"))
     confirmed(site, "part2.out")
+    found = wait_for(
+        "the remote name", lambda: ask(site, "transfer", "list", "--name", f"{first['name']}.out")["transfers"]
+    )
+    assert [one["matched"] for one in found] == [[f"{first['name']}.out"]]
     steps = ask(site, "transfer", "show", first["transfer"])["timeline"]
     assert [one["index"] for one in steps if one["step"] == "as2"] == [first["id"], confirmed(site, "part1.out")["id"]]
 

@@ -85,7 +85,7 @@ def collect(hosts: Hosts, ledger: Ledger) -> Evidence:
         digest
         for row in evidence.transfers
         if (digest := row["digest"] or by_size.get(row["size"]))
-        and len(arrivals[digest]) > (0 if row["delivery"] == "failed" else 1)
+        and len(arrivals[digest]) > (0 if row["delivery"] in ("failed", "unknown") else 1)
         and UNKNOWN_OUTCOME in json.dumps(api.get(f"/api/v1/transfers/{row['id']}", LIMIT_S)["timeline"])
     ]
     evidence.receipts = {row["id"]: _receipt(api, row["id"], key.read_text()) for row in _sample(evidence.transfers)}

@@ -194,7 +194,11 @@ def _check_delivery_states(ledger: Ledger, files: Files, evidence: Evidence, fin
         if any(receiver in SERVERS for receiver, _ in file.upload.destinations):
             states = {row["delivery"] for row in rows}
             # A push that was complete but not confirmed is reported as superseded, or as failed and unknown.
-            possible = {"done", "superseded", *(("failed",) if file.upload.digest in evidence.unknown else ())}
+            possible = {
+                "done",
+                "superseded",
+                *(("failed", "unknown") if file.upload.digest in evidence.unknown else ()),
+            }
             agrees = states & possible if has_arrived else "done" not in states
             findings.expect(
                 "delivery states",
