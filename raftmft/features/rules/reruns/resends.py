@@ -47,6 +47,15 @@ _OPTIONS = (
 )
 
 
+def files_line(plans: list[ResendPlan]) -> str:
+    """Says which files a rule gets from its plans."""
+    files = [file for plan in plans for file in plan.files]
+    amount = Amount(len(files), sum(one.size for one in files)).text("files")
+    if plans[0].batch:
+        amount = f"the whole batch of {amount}" if len(plans) == 1 else f"{len(plans)} whole batches of {amount}"
+    return f"Rule {plans[0].rule_name} gets {amount}: {some_of(one.location for one in files)}."
+
+
 class ResendApi(Previews):
     """The command and its preview make the same plan."""
 
@@ -136,6 +145,8 @@ class ResendApi(Previews):
             self._require_level()
         if not isinstance(plan := await self._transfers.read(make), ResendPlan):
             raise plan or no_such_transfer(transfer, machine.audit.removed)
+        if plan.rule:
+            plan.impact.lines.append(files_line([plan]))
         await self._check(plan, force)
         return plan
 
@@ -166,11 +177,6 @@ class ResendApi(Previews):
         machine = self._machine
         lines = plan.impact.lines
         first = plan.batch or plan.files[0]
-        amount = Amount(len(plan.files), sum(one.size for one in plan.files)).text("files")
-        lines.append(
-            f"Rule {rule.name} gets {'the whole batch of ' * bool(plan.batch)}{amount}: "
-            f"{some_of(one.location for one in plan.files)}."
-        )
         facts = placeholder_values(machine, rule.name, machine.resends.facts(first) | {"time": first.time_ms})
         tree = "/" + first.location.split("/")[1] + "/"
         private = specs.private_steps(rule.spec)

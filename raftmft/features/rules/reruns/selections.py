@@ -14,10 +14,11 @@ from dataclasses import replace
 from itertools import groupby, islice
 from typing import Any
 
+from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.features.rules.reruns.plans import Planner, ResendPlan
-from raftmft.features.rules.reruns.resends import FORCE, ResendApi
+from raftmft.features.rules.reruns.resends import FORCE, ResendApi, files_line
 from raftmft.features.transfers import search
 from raftmft.features.transfers.accounts import open_accounts
 from raftmft.features.transfers.api import FILTERS, query_of
@@ -26,7 +27,7 @@ from raftmft.features.transfers.model import DOWNLOAD, UPLOAD, Transfer, Transfe
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.chunks.presence import ContentLost
-from raftmft.node.config.impact import SHAPE, Amount, Impact
+from raftmft.node.config.impact import SHAPE, Impact
 from raftmft.node.config.view import open_view
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.text.display import counted
@@ -150,7 +151,7 @@ class SelectionResendApi(ResendApi):
         planned, refusals = await self._transfers.read(make)
         self._require_level()
         plans = []
-        for plan in planned:
+        async for plan in Walk().over(planned, 16 * QUERY_COST):
             try:
                 if plan.is_recalled:
                     raise Refuse(Code.CONFLICT, "an administrator has removed or moved it; resend it by its ID")
@@ -166,9 +167,7 @@ class SelectionResendApi(ResendApi):
         impact = Impact()
         for name, group in groupby(sorted(plans, key=_rule_name), _rule_name):
             own = list(group)
-            sizes = [file.size for plan in own for file in plan.files]
-            impact.lines.append(f"Rule {name} gets {Amount(len(sizes), sum(sizes)).text('files')}. For the first:")
-            impact.lines += own[0].impact.lines
+            impact.lines += [files_line(own), *own[0].impact.lines]
             if own[0].rule and self._machine.rule_runs.space(own[0].rule) < len(own):
                 impact.refusal = f"the queue of rule {name} is too short; select fewer, or raise rules.max_queue"
         impact.warnings += _summary(refusals, "cannot be resent")
