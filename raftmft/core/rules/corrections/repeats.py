@@ -40,7 +40,7 @@ _BY_PATH = re.compile(r"\{\{\s*(folder|path|file)\b")
 def _keys(name: str, *lines: str) -> list[tuple[str, bool]]:
     """Returns a rule's keys, each with whether the destination depends on the file's path. Its name is the first."""
     work = [one for one in map(work_of, lines) if "delete" not in one]
-    destinations = [one for one in work if "push" in one] or [work]
+    destinations = [[one] for one in work if "push" in one] or [work]
     keys = [(place_of(one).hex(), bool(_BY_PATH.search(str(one)))) for one in destinations if one]
     return [(f"rule {name}", any(is_by_path for _, is_by_path in keys)), *keys] if keys else []
 
