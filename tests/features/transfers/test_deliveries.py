@@ -13,7 +13,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import RELEASE_0_6
 from raftmft.core.levels import CURRENT
 from raftmft.core.rules.destinations.commands import ConnectionPause
-from raftmft.core.rules.reruns.commands import ResentFile, TransferResend
+from raftmft.core.rules.reruns.commands import ResentFile, SelectionResend
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules.batches import BatchScheduler
 from raftmft.features.rules.reruns.resends import ResendApi
@@ -106,10 +106,11 @@ class Site(Indexed):
             )
             for one in uploads
         ]
-        listed = ",".join(one.id for one in uploads)
         self.ok(
-            TransferResend(
-                transfer=f"{listed} to {connection}",
+            SelectionResend(
+                transfer=uploads[0].id,
+                transfers=tuple(one.id for one in uploads),
+                connection=connection,
                 rule="r",
                 rule_version=self.machine.rules.all["r"].version,
                 files=tuple(files),

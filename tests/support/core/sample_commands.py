@@ -93,6 +93,7 @@ FULL: dict[type[c.Command], c.Command] = {
         c.BatchClose(1, "root"),
         c.BatchesLack((("ann", "/a", 1),)),
         c.MarkersPark((1, 2), True),
+        c.SelectionResend("2", "r", 1, (c.ResentFile(1, 2, "/ann/a", 3, "d"),), transfers=("2",), connection="bank"),
         c.EventsFollow("a", (1, 2)),
         c.EventsHold((1, 2), "a restore has undone its change"),
         c.EventsConfirm((1, 2), "root"),

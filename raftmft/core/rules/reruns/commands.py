@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_5, Command, command
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_7, Command, command
 from raftmft.immutable import immutable
 
 
@@ -56,8 +56,6 @@ class TransferResend(Command):
     """Queues some of the files of a resend, after which `left` remain. Value: {"run": int} for the next command.
 
     For a rule with batches, `batch` has the facts of the batch itself. With `force`, everything arrives now.
-    From level 16, `transfer` may list each file's transfer, with commas, and may end with " to CONNECTION". Then the
-    rule delivers only to that connection.
     """
 
     transfer: str
@@ -69,6 +67,14 @@ class TransferResend(Command):
     run: int = 0
     left: int = 0
     actor: str = ""
+
+
+@command(1253, RELEASE_0_7)
+class SelectionResend(TransferResend):
+    """Like TransferResend, with the ID of each file's transfer. With a `connection`, the rule delivers only there."""
+
+    transfers: tuple[str, ...] = ()
+    connection: str = ""
 
 
 @command(923, RELEASE_0_5)

@@ -24,7 +24,7 @@ from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, ORIGINAL_TIME
 from raftmft.core.rules.event import ALL_FILES, Event
 from raftmft.core.rules.file_lists import MARKER
 from raftmft.core.rules.registry import Facts, StoredRule, is_marker, with_sent_names
-from raftmft.core.rules.reruns.commands import DownloadResend, ResentFile, TransferResend
+from raftmft.core.rules.reruns.commands import DownloadResend, ResentFile, SelectionResend, TransferResend
 from raftmft.core.rules.reruns.runs import UNFINISHED, Runs, trigger_of, unfinished_events
 from raftmft.core.rules.store import kind_of
 from raftmft.core.rules.wiring import RulesDomain
@@ -57,7 +57,7 @@ def steps_for(rule: StoredRule, connection: str) -> set[int]:
 
 
 class Resends:
-    """Applies TransferResend and DownloadResend."""
+    """Applies TransferResend, SelectionResend and DownloadResend."""
 
     def __init__(
         self, context: Context, fs: FsDomain, rules: RulesDomain, runs: Runs, trash: TrashStore, batches: BatchStore
@@ -70,7 +70,11 @@ class Resends:
         self._trash = trash
         self._events = rules.events
         self._batches = batches
-        self.handlers: Handlers = {TransferResend: self._resend, DownloadResend: self._put_back}
+        self.handlers: Handlers = {
+            TransferResend: self._resend,
+            SelectionResend: self._resend,
+            DownloadResend: self._put_back,
+        }
 
     def facts(self, file: ResentFile) -> Facts:
         """Returns the facts of a file's new event."""
@@ -128,8 +132,11 @@ class Resends:
             raise Refuse(Code.CONFLICT, f"the rule {rule.name} was changed meanwhile; try again")
         if self._runs.space(rule) < (not command.run if command.batch else len(command.files) + command.left):
             raise Refuse(Code.LIMIT, f"the queue of rule {rule.name} is full; wait, or raise rules.max_queue")
-        listed, _, connection = command.transfer.partition(" to ")
-        transfers = listed.split(",") if "," in listed else [listed] * len(command.files)
+        transfers = (command.transfer,) * len(command.files)
+        connection = ""
+        if isinstance(command, SelectionResend):
+            transfers = command.transfers
+            connection = command.connection
         for file, transfer in zip(command.files, transfers, strict=True):
             position = self.stored(file).position
             if not command.run and (other := unfinished_events(self._state.db, position).get(rule.name)):
@@ -138,7 +145,7 @@ class Resends:
         if command.force:
             self._events.set_mark(rule.name, FORCED, index)
         common = {
-            REQUEST: f"resend of transfer {listed} by {command.actor}",
+            REQUEST: f"resend of transfer {command.transfer} by {command.actor}",
             "sequence": index,
             **({"arrival": index} if command.force else {}),
         }

@@ -13,7 +13,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.targets import OVERWRITE
 from raftmft.core.rules.registry import StoredRule
-from raftmft.core.rules.reruns.commands import DownloadResend, TransferResend
+from raftmft.core.rules.reruns.commands import DownloadResend, SelectionResend, TransferResend
 from raftmft.core.rules.reruns.resends import FORCED, steps_for
 from raftmft.core.rules.reruns.runs import MAX_FILES
 from raftmft.core.rules.retries import has_result
@@ -120,13 +120,13 @@ class ResendApi(Previews):
         for page in batched(files, MAX_FILES, strict=False):
             left -= len(page)
             transfers, resent = zip(*page, strict=True)
-            listed = ",".join(transfers) if len(plans) > 1 else first.transfer.id
-            listed += first.connection and f" to {first.connection}"
-            command = TransferResend(listed, rule.name, rule.version, resent, first.batch, force, run, left, actor)
+            fields = (first.transfer.id, rule.name, rule.version, resent, first.batch, force, run, left, actor)
+            is_selection = len(plans) > 1 or first.connection
+            command = SelectionResend(*fields, transfers, first.connection) if is_selection else TransferResend(*fields)
             run = (await self._epoch.value(command))["run"]
 
     def _require_level(self) -> None:
-        """Older members would apply a list of transfers, or a connection, differently."""
+        """Refuses in the preview what the state machine would refuse afterward."""
         if self._machine.settings.level < RELEASE_0_7:
             raise Rejected(Code.CONFLICT, "resending by filter or to one connection needs all members to be upgraded")
 
