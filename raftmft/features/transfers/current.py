@@ -74,7 +74,9 @@ def delivery_steps(timeline: Timeline, index: int, now_ms: int) -> Iterator[Time
     transfer = timeline.transfer
     blank = TimelineStep(now_ms, index, "action", "", "", "", transfer.location, "", "", "", None, None)
     if transfer.delivery == NO_RULE and not timeline.is_limited:
-        yield blank._replace(step="unmatched", text="No rule has matched this upload", state=OK)
+        text = "No rule has matched this upload"
+        time_ms, last_index = timeline.steps[-1][:2]  # so that a finished timeline does not change
+        yield blank._replace(time_ms=time_ms, raft_index=last_index, step="unmatched", text=text, state=OK)
     last_steps = {step.event: step for step in timeline.steps}
     for one in transfer.deliveries:
         state = one.resend or one.state
