@@ -21,13 +21,17 @@ from raftmft.core.state import State
 
 MAX_COUNTED_BELOW_16 = 10_000
 """How many waiting events, and how many failed ones, are counted until a rolling upgrade has ended."""
+MAX_CLOSED_BATCHES = 10_000
+"""How many closed batches are counted as waiting before their start. The triggers cannot tell them from open ones."""
 MAX_CACHED_STEPS = 32_768
 HELD = "held"
 STATES = (FAILED, HELD, WAITING)
 _STATES = {FAILED: FAILED, HELD: HELD, "unknown": HELD, "disabled": HELD, "collecting": ""}
 _KEPT = f"""SELECT *, (SELECT min(id) FROM events INDEXED BY events_by_group WHERE state != 'done' AND
     ({EVENT_GROUP}) = (c.rule, c.version, c.step, c.destination) AND {event_kind()} = +c.kind) AS oldest
-    FROM event_counts c"""
+    FROM event_counts c UNION ALL SELECT {EVENT_GROUP}, '{WAITING}', count(*), min(id) FROM events WHERE id IN
+    (SELECT event FROM batches INDEXED BY batches_closed WHERE state = 'closed' LIMIT {MAX_CLOSED_BATCHES}) AND
+    {event_kind()} = 'collecting' GROUP BY 1, 2, 3, 4"""
 _COUNTED = " UNION ALL ".join(
     f"SELECT {EVENT_GROUP}, {event_kind()} AS kind, count(*) AS events, min(id) AS oldest FROM (SELECT *, '' AS hold "
     f"FROM events WHERE state = '{state}' ORDER BY id LIMIT {MAX_COUNTED_BELOW_16}) GROUP BY 1, 2, 3, 4, 5"
@@ -58,7 +62,7 @@ class EventGroup(NamedTuple):
 
     @property
     def state(self) -> str:
-        """WAITING, FAILED or HELD, or "" for batches that have not started."""
+        """WAITING, FAILED or HELD, or "" for batches that have not started. Closed ones are also in WAITING."""
         return _STATES.get(self.kind, WAITING)
 
     def waits_for(self, names: Set[str]) -> bool:
@@ -95,7 +99,8 @@ class Backlog:
             source = _KEPT if level >= RELEASE_0_7 else _COUNTED
             rows = db.execute(_GROUPS.format(source)).fetchall() if level >= RELEASE_0_5 else []
             self._groups = [
-                EventGroup(destination, self._later(version, step) | {destination}, *rest)
+                # A batch gets the destination of its first step only when it starts.
+                EventGroup(destination, self._later(version, step + 1 if destination else step) | {destination}, *rest)
                 for version, step, destination, *rest in rows
             ]
             self._by_destination = defaultdict(Counter)
@@ -140,6 +145,6 @@ class Backlog:
         )
         return dict(self._state.db.execute(query, (since_ms // TOLD_EVERY_MS,))) if self._rules.exist else {}
 
-    def _later_destinations(self, version: int, step: int) -> frozenset[str]:
-        actions = self._rules.spec_of(version)["actions"][step + 1 :]
+    def _later_destinations(self, version: int, first: int) -> frozenset[str]:
+        actions = self._rules.spec_of(version)["actions"][first:]
         return frozenset(target_of_action(action).name for action in actions)

@@ -278,6 +278,15 @@ def test_only_a_batch_that_waits_too_long_for_its_marker_needs_attention(r):
     ]
 
 
+def test_a_closed_batch_counts_as_waiting_for_its_destination_before_it_starts(r):
+    r.ok(c.ConnectionSet("bank", '{"url": "sftp://u@bank.example"}'))
+    r.rule(**MARKED, actions=[{"line": "push connection=bank", "sealed": ""}])
+    send(r, "a x.done b x.done c x.done open")
+    r.ok(c.BatchesStart((1, 2, 3)))
+    assert r.due() == [1]
+    assert r.machine.backlog.by_destination()["connection bank"]["waiting"] == 3
+
+
 def test_the_batches_of_a_sender_run_in_order_across_directories(r):
     r.rule(**MARKED, order="sender")
     r.ok(c.Mkdir(r.ann, path("f/g")))
