@@ -1,13 +1,16 @@
 """The checks of the site soak accept a correct history, and report each kind of violation."""
 
+import re
 from dataclasses import replace
 
 import pytest
 
 from raftmft.core.audit.kinds import ActionStep
+from raftmft.core.rules.event import RESTORED
 from tests.soaks.site.checks import judge
-from tests.soaks.site.checks.evidence import Evidence
+from tests.soaks.site.checks.evidence import UNKNOWN_OUTCOME, Evidence
 from tests.soaks.site.checks.findings import NO_EVIDENCE
+from tests.soaks.site.checks.states import UNDELIVERED
 from tests.soaks.site.defects import DEFECTS
 from tests.soaks.site.ledger import (
     ACKNOWLEDGED,
@@ -18,8 +21,10 @@ from tests.soaks.site.ledger import (
     Draft,
     Ledger,
     Listing,
+    Milestone,
     Read,
     Revocation,
+    Suspension,
     Upload,
 )
 
@@ -38,6 +43,9 @@ class Day:
         self.files = {"/:archive/a": "a", "/:errors/bad": "bad", "/:quarantine/virus": "virus", "/:inbox/c": "c"}
         self.verifications = {"the log": ""}
         self.unknown = []
+        self.events = []
+        self.counts = {}
+        self.unsearchable = []
         for name in ("a", "b", "marker"):
             self.upload(
                 name,
@@ -114,9 +122,21 @@ class Day:
                 "reason": "",
                 "detail": "",
                 "protocol": "sftp",
-                "delivery": delivery,
                 "account": request.user,
             }
+            self.set_state(key, delivery)
+
+    def set_state(self, key, state, event=1, connection="bank"):
+        deliveries = [{"rule": "payments", "event": event, "state": state, "connections": [connection]}]
+        self.transfers[key] |= {"delivery": state, "deliveries": deliveries if state else []}
+
+    def delay(self, state, event_state, counted_as):
+        """Gives two files the same unfinished event."""
+        for name in ("first", "second"):
+            self.upload(name, f"/{name}", destinations=(("bank", name),))
+            self.set_state(name, state, event=2)
+        self.events.append({"id": 2, "state": event_state, "facts": {"event": "upload"}})
+        self.counts[counted_as] = 1
 
     def fail(self, key):
         self.audit["failure"] = {
@@ -133,7 +153,15 @@ class Day:
     def violations(self):
         transfers, audit = list(self.transfers.values()), list(self.audit.values())
         evidence = Evidence(self.files, [], transfers, audit, self.receipts, self.verifications, self.unknown)
+        evidence.undelivered = [
+            row for row in transfers if row["delivery"] in UNDELIVERED and row["id"] not in self.unsearchable
+        ]
+        evidence.events = self.events
+        evidence.counts = self.counts
         return judge(Ledger(records=self.records.values()), evidence)
+
+    def wrong_states(self):
+        return [one for one in self.violations() if one.startswith("states")]
 
 
 def test_a_correct_history_has_no_violations():
@@ -176,7 +204,6 @@ def test_a_correct_history_has_no_violations():
         ("records", "1 audited deletions", lambda day: day.records.pop("deletion")),
         ("records", "lack ['new']", lambda day: day.transfers.pop("read")),
         ("records", "include ['new']", lambda day: day.records.pop("read")),
-        ("records", "has not arrived", lambda day: day.records.pop("b arrives")),
         ("records", "is attributed to", lambda day: day.transfers["a"].update(account="office")),
         ("records", "the receipt", lambda day: day.receipts["a"].update(digest="b")),
         ("records", "the receipt", lambda day: day.receipts["a"].update(path="/b", uploaded_as="/a")),
@@ -186,6 +213,12 @@ def test_a_correct_history_has_no_violations():
         ("records", "1 listed uploads", lambda day: day.record("journal draft", "publish", "upload")),
         ("records", "0 listed uploads", lambda day: day.transfers["forecast"].update(path="/random")),
         ("delivery", "nobody sent", lambda day: day.files.update({"/:exports/journal": "piece"})),
+        ("delivery", "was disabled", lambda day: day.add("off", Suspension, sequences=("payments",), began=2.7)),
+        ("states", "has not arrived", lambda day: day.records.pop("b arrives")),
+        ("states", "has arrived, but", lambda day: day.set_state("a", "")),
+        ("states", "its event has ended", lambda day: day.set_state("a", "waiting")),
+        ("states", "omits transfer bad", lambda day: day.unsearchable.append("bad")),
+        ("states", "counts 1 as failed-events", lambda day: day.counts.update({"failed-events": 1})),
         ("wholeness", "not a whole file", lambda day: day.change("journal arrives", digest="the last piece")),
         ("wholeness", "not a whole file", lambda day: day.change("b arrives", path="b.part")),
         ("wholeness", "left a fragment", lambda day: day.change("receipts read", outcome=ACKNOWLEDGED, digest="cut")),
@@ -272,10 +305,48 @@ def test_only_an_unknown_outcome_excuses_a_second_arrival():
 
 def test_a_file_that_has_arrived_is_reported_as_failed_only_with_an_unknown_outcome():
     day = Day()
-    day.transfers["a"]["delivery"] = "failed"
+    day.set_state("a", "failed")
     assert "has arrived, but is reported as" in day.violations()[0]
     day.unknown.append("a")
     assert day.violations() == []
+
+
+@pytest.mark.parametrize(
+    ("state", "event_state", "counted_as"),
+    [
+        ("waiting", "waiting", "retrying-events"),
+        ("held", "waiting", "disabled-rules"),
+        ("held", "failed", "held-events"),
+        ("failed", "failed", "failed-events"),
+    ],
+)
+def test_status_must_count_the_event_of_an_undelivered_batch_once(state, event_state, counted_as):
+    day = Day()
+    day.delay(state, event_state, counted_as)
+    assert day.wrong_states() == []
+    day.counts[counted_as] = 2
+    assert f"status counts 2 as {counted_as}" in day.wrong_states()[0]
+
+
+@pytest.mark.parametrize(("state", "connection"), [("", "bank"), ("waiting", "retailer")])
+def test_a_missing_file_must_be_reported_as_waiting_for_its_partner(state, connection):
+    day = Day()
+    day.delay("waiting", "waiting", "retrying-events")
+    day.set_state("first", state, event=2, connection=connection)
+    assert ["/first" in one for one in day.wrong_states()] == [True]
+
+
+def test_an_outcome_is_unknown_at_a_check_only_after_a_restore():
+    day = Day()
+    day.delay("unknown", "failed", "held-events")
+    assert "without a restore" in day.wrong_states()[0]
+    day.add("restore", Milestone, name="restored")
+    assert day.wrong_states() == []
+
+
+def test_the_unknown_outcome_of_a_restore_excuses_no_second_arrival():
+    assert re.search(UNKNOWN_OUTCOME, "the outcome is unknown; ask the partner")
+    assert not re.search(UNKNOWN_OUTCOME, RESTORED)
 
 
 def test_a_download_is_recorded_under_its_normalized_path():
@@ -296,7 +367,13 @@ def test_a_repeated_push_must_not_replace_a_correction():
 
 def test_checks_without_evidence_fail_but_do_not_count_as_finding_a_defect():
     violations = judge(Ledger(), Evidence())
-    assert {one.partition(":")[0] for one in violations} == {"delivery", "confidentiality", "records", "wholeness"}
+    assert {one.partition(":")[0] for one in violations} == {
+        "delivery",
+        "confidentiality",
+        "records",
+        "states",
+        "wholeness",
+    }
     assert not any(defect.is_found(violations) for defect in DEFECTS.values())
 
 

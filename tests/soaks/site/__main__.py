@@ -7,14 +7,18 @@ names of the day before. The ledger has only what the clients and the partners' 
 2. Performs each of its seeded events once, and repeats events until 70% of the time is over. The administrator only
    follows the advice of `status` and of errors, which must end each failure.
 3. Measures growth for the remaining time, and at least 18 days, without events. It then runs the checks.
-4. Destroys all members, restores the backup, and runs the checks again, before and after a further day.
+4. Takes a backup while deliveries wait, lets the cluster make some of them, and destroys all members. After the restore
+   and `resume`, the administrator asks the partners. The checks run again, before and after a further day.
 
 After the upgrade, further senders cancel uploads, append pieces, and use random temporary names. A receiver may get a
 piece or such a name only if its sender saw a failure, or took more than 5 seconds for the next step.
 
 Most host faults coincide with another event. Wrong clocks come just before step 4, because they stop the cluster's
-recorded time. A file may arrive twice only if its timeline says "the outcome is unknown". Several runs can share a
-machine. A failed run keeps its files, and prints the command that repeats it; the timing may differ.
+recorded time. A file may arrive twice only if its timeline says "the outcome is unknown", and never because of the
+restore. The states of the transfers and the counts of `status` are also checked while deliveries wait or are held.
+
+Several runs can share a machine. A failed run keeps its files, and prints the command that repeats it; the timing may
+differ.
 """
 
 from __future__ import annotations
@@ -61,7 +65,7 @@ class Run:
         self._status = StatusCheck(hosts)
         self._events = Events(hosts, company, self._status)
 
-    def perform(self, events: Collection[str], seed: int, duration_s: float, *, restores: bool) -> None:
+    def perform(self, events: Collection[str], seed: int, duration_s: float) -> None:
         began = time.monotonic()
         rng = random.Random(seed)
         self._set_up()
@@ -74,10 +78,8 @@ class Run:
             self._verify()
         self._hosts.report(f"status: {self._status.faults} lasting faults were shown")
         # Other violations are analyzed in the original state.
-        if restores and all(
-            one.startswith("growth:") for one in self._violations + self._company.administrator.findings
-        ):
-            self._restore()
+        if all(one.startswith("growth:") for one in self._violations + self._company.administrator.findings):
+            self._events.restore()
             self._verify()
             self._company.start_days()
             self._company.wait_for_days(1)
@@ -118,17 +120,6 @@ class Run:
         self._violations += checks.verify(self._hosts, self._ledger)
         self._status.expect_none(UNEXPECTED)
 
-    def _restore(self) -> None:
-        hosts = self._hosts
-        hosts.report("--- backup, loss of all members, and restore")
-        self._events.back_up()
-        hosts.lose(*hosts.names)
-        hosts.restore(self._company.backup_arguments)
-        self._ledger.reached("restored")
-        hosts.admin("resume", "--yes")
-        hosts.reconnect_clients()
-        hosts.wait_until_ok()
-
 
 def find_violations(folder: Path, options: argparse.Namespace) -> list[str]:
     program = DEFECTS[options.defect].install(folder / "defective") if options.defect else CHECKOUT
@@ -148,7 +139,7 @@ def find_violations(folder: Path, options: argparse.Namespace) -> list[str]:
         Company(hosts, ledger, options.seed, folder / "company") as company,
     ):
         try:
-            Run(hosts, company, ledger, violations).perform(events, options.seed, duration_s, restores=is_full)
+            Run(hosts, company, ledger, violations).perform(events, options.seed, duration_s)
         except Exception as error:
             traceback.print_exc()
             violations.append(str(error) or repr(error))
@@ -177,7 +168,7 @@ def main() -> int:
     parser.add_argument(
         "--remedies",
         action="store_true",
-        help="only the events that need a remedy, once each, on one member and without upgrade or restore",
+        help="only the events that need a remedy, once each, on one member and without an upgrade",
     )
     parser.add_argument("--defect", choices=DEFECTS, help="run a defective product, and succeed if its check fails")
     options = parser.parse_args()

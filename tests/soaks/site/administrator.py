@@ -18,7 +18,7 @@ from tests.soaks.site.servers import Servers
 Event = dict[str, Any]
 MAX_ROUNDS = 5
 """Advice that was followed this often for one file does not lead to an end."""
-WATCHED_PROBLEMS = ("failed-events", "retrying-events")
+WATCHED_PROBLEMS = ("failed-events", "held-events", "retrying-events")
 SENDERS_FAULT = "correct the file|is not a zip archive"
 """The checks find any good file that is dropped for this."""
 AWAITS_SENDER = "the sender must resume"
@@ -46,13 +46,15 @@ def commands_for(error: str, *, has_arrived: bool, is_complete: bool, is_repeate
         return (f"{settle[0]} {'arrived' if has_arrived else 'missing'}", RETRY)
     if "with --delivered if it has the file" in error:
         return (f"{RETRY} --delivered" if has_arrived else RETRY,)
+    if "would now only delete the file" in error:
+        return (RETRY,) if has_arrived else ()
     if re.search("the partner refused|event retry|retry the event", error):
         return (RETRY,)
     return ()
 
 
 class Administrator:
-    """Does nothing while `busy` is held. `findings` has the advice that was unclear or did not help."""
+    """Does nothing while `busy` is held. `findings` has the advice and the states that were unclear or wrong."""
 
     def __init__(self, hosts: Hosts, ledger: Ledger, servers: Servers, finance: Finance) -> None:
         self._hosts = hosts

@@ -19,6 +19,7 @@ from typing import Any
 
 import yaml
 
+from tests.soaks.site import checks
 from tests.soaks.site.administrator import Administrator
 from tests.soaks.site.clients import Access, Sftp
 from tests.soaks.site.configuration import adapted_example
@@ -29,6 +30,8 @@ from tests.soaks.site.roles import DAYS_WITHOUT_STOCK, ROLES, Role
 from tests.soaks.site.servers import Servers
 
 SERVERS = ("bank", "retailer", "scanner", "mail", "backup")
+PUSHING_RULES = {"payments": "bank", "payees": "bank", "invoices": "retailer"}
+"""The partner of each, which is also the name of its connection. The ledger has a sequence for each rule."""
 DAY_S = 10
 GUARD_S = 600
 RUSH_LOGINS = 60
@@ -197,6 +200,34 @@ class Company:
     def outage(self, server: str, hanging: bool = False) -> AbstractContextManager[None]:
         return self.servers.lines[server].outage(hanging=hanging)
 
+    def waits_for(self, rule: str, partner: str) -> bool:
+        return any(partner in one["destination"] for one in self._events("waiting", rule))
+
+    def build_backlog(self) -> None:
+        """While the bank and the retailer are down, waits until each pushing rule has events, and stops the days."""
+        self.start_days()
+        for rule, partner in PUSHING_RULES.items():
+            self.wait(f"a waiting push of {rule}", partial(self.waits_for, rule, partner))
+        self.wait_for_days(1)
+        self.stop_days()
+        for role in self.roles.values():
+            self.finish_sending(role)
+        self.wait("the end of the failures", lambda: self.follow_advice() or not self._events("failed"))
+        self.check_states()
+
+    def catch_up(self, partner: str, *rules: str) -> None:
+        """After the partner's outage, waits until the events of these rules have ended."""
+
+        def has_ended() -> bool:
+            self.follow_advice()
+            return not any(self._events(state, rule) for rule in rules for state in ("waiting", "failed"))
+
+        self.hosts.admin("connection", "test", partner)
+        self.wait(f"the deliveries to {partner}", has_ended)
+
+    def check_states(self) -> None:
+        self.administrator.findings += checks.verify_states(self.hosts, self.ledger)
+
     def cut_push(self) -> None:
         """The bank drops the connection at one step of a push."""
         self.servers.bank.cut(step := self.random.choice(PUSH_STEPS))
@@ -285,7 +316,7 @@ class Company:
             self.wait(f"a download by {role.account}", lambda: client.get(role.own_file))
 
     def edit_rule(self) -> None:
-        """Edits the rules for the bank while their events wait, and retries the oldest under the new definition."""
+        """Edits the rules for the bank while their events wait."""
         rules = yaml.safe_load((self.folder / "site.yaml").read_text())["rules"]
         with self.outage("bank"):
             self.wait("two waiting batches", lambda: len(self._events("waiting", "payments")) >= 2)
@@ -297,5 +328,3 @@ class Company:
                     name,
                     *(f"--do={action}{timeout * action.startswith('push')}" for action in rules[name]["actions"]),
                 )
-                for event in self._events("waiting", name)[-1:]:
-                    self.hosts.admin("event", "retry", str(event["id"]), check=False)  # it may have ended

@@ -63,6 +63,23 @@ DEFECTS: dict[str, Defect] = {
     "published-cancel": Defect(
         "wholeness", "files/write/completeness.py", "if self.limit and self._has_only_full_buffers", "if False"
     ),
+    "premature-done": Defect(
+        "states",
+        "features/transfers/current.py",
+        "        state = RETRYING\n",
+        "        state = DONE\n",
+    ),
+    "miscounted-holds": Defect(
+        "states", "features/rules/attention.py", '"held-events", rules.total()', '"held-events", len(rules)'
+    ),
+    "forgetful-resume": Defect("delivery", "core/pause.py", "self._rules.holds.hold(event, UNKNOWN, RESTORED)", "pass"),
+    # This needs the event misdirected-rule, and the next one disabled-rule.
+    "outdated-events": Defect(
+        "confidentiality", "core/rules/following.py", "rule is not None and rule.version not in", "False and 0 not in"
+    ),
+    "ignored-disabling": Defect(
+        "delivery", "core/rules/following.py", "not self._registry.is_disabled(event.rule) and not", "not"
+    ),
     # These two need the event scanner-outage.
     "hidden-outage": Defect("status", "features/rules/attention.py", "*_failing_inspectors(machine, outages),", ""),
     "endless-outage": Defect("status", "node/api/outages.py", "self.works((INSPECTOR, rule))", "pass"),

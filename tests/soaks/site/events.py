@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -9,7 +10,7 @@ from functools import partial
 
 from tests.soaks.health import events as health
 from tests.soaks.health.plan import CLUSTER_EVENTS
-from tests.soaks.site.company import Company
+from tests.soaks.site.company import PUSHING_RULES, Company
 from tests.soaks.site.hosts import Hosts
 from tests.soaks.site.plan import CLOCK_EVENTS, OUTAGES, REMEDY_EVENTS, Step
 from tests.soaks.site.remedies import Remedies
@@ -63,8 +64,30 @@ class Events:
             self._pass_day()
         hosts.wait_upgraded()
 
-    def back_up(self, *options: str) -> None:
-        self._hosts.admin("backup", "run", self._company.BACKUP_TARGET, *options)
+    def back_up(self, *options: str) -> bytes:
+        return self._hosts.admin("backup", "run", self._company.BACKUP_TARGET, *options).stdout
+
+    def restore(self) -> None:
+        """Restores a backup in which deliveries wait. The lost cluster has made those to one of the two partners."""
+        hosts = self._hosts
+        company = self._company
+        served, unserved = hosts.rng.sample(("bank", "retailer"), 2)
+        hosts.report(f"--- backup, deliveries to {served}, loss of all members, and restore")
+        with company.outage(unserved):
+            with company.outage(served):
+                company.build_backlog()
+                snapshot = json.loads(self.back_up("-o", "json"))["result"]["snapshot"]
+                hosts.admin("job", "set", "statements", "--disabled")  # the backup would lack a file that it pulls now
+            company.catch_up(served, *(rule for rule, partner in PUSHING_RULES.items() if partner == served))
+            hosts.lose(*hosts.names)
+        hosts.restore((*company.backup_arguments, "--snapshot", snapshot))
+        company.ledger.reached("restored")
+        hosts.admin("resume", "--yes")
+        hosts.reconnect_clients()
+        hosts.wait_until_ok()
+        company.check_states()
+        for partner in (served, unserved):
+            company.catch_up(partner)
 
     def _pass_day(self) -> None:
         if not self._is_night:

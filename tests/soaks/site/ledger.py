@@ -149,6 +149,13 @@ class Revocation(Record):
 
 
 @dataclass(kw_only=True, eq=False)
+class Suspension(Record):
+    """Lasts from the acknowledgment that the rules of these sequences are disabled, until the first is enabled."""
+
+    sequences: tuple[str, ...]
+
+
+@dataclass(kw_only=True, eq=False)
 class Milestone(Record):
     """`name` is `released` (the latest release starts), `upgraded` (all hosts run this version) or `restored`."""
 
@@ -156,7 +163,8 @@ class Milestone(Record):
 
 
 KINDS = {
-    kind.__name__: kind for kind in (Upload, Draft, Read, Listing, Deletion, Arrival, Naming, Revocation, Milestone)
+    kind.__name__: kind
+    for kind in (Upload, Draft, Read, Listing, Deletion, Arrival, Naming, Revocation, Suspension, Milestone)
 }
 
 
@@ -236,6 +244,12 @@ class Ledger:
     def readmitting(self, account: str) -> None:
         """Call this before the account gets access again."""
         self._end([one for one in self.all(Revocation) if one.account == account][-1])
+
+    @contextmanager
+    def suspension(self, sequences: Iterable[str]) -> Iterator[None]:
+        record = self._begin(Suspension(sequences=tuple(sequences)))
+        yield
+        self._end(record)
 
     def reached(self, milestone: str) -> None:
         self._end(self._begin(Milestone(name=milestone)))

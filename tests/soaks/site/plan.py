@@ -13,6 +13,8 @@ from tests.soaks.health.plan import EVENTS as HEALTH_EVENTS
 OUTAGES = ("bank-outage", "retailer-outage", "scanner-outage", "mail-outage", "backup-outage")
 REMEDY_EVENTS = (
     "rewritten-rule",
+    "misdirected-rule",
+    "disabled-rule",
     "repaired-batch",
     "collected-push",
     "refused-login",

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 
 import yaml
 
 from tests.soaks.site import as2_partner
-from tests.soaks.site.company import Company
+from tests.soaks.site.company import PUSHING_RULES, Company
 from tests.soaks.site.ledger import Arrival, digest_of
 from tests.soaks.site.roles import REPAIRS
 
-PUSHING_RULES = ("payments", "payees", "invoices")
 MISTAKE = "copy to=/:misspelled/"
 NOTICE = "mail to=accounts@example.com"
 COPY = "copy to=/:errors/copies/ exists=number"
@@ -24,6 +24,7 @@ EDITS: dict[str, Callable[[list[str]], list[str]]] = {
     "reorder": lambda actions: [*actions[1:-1], actions[0], actions[-1]],
 }
 """For a rule that begins with NOTICE. None of them changes what its push delivers, or where."""
+WRONG_PUSHES = {"bank": "push connection=bank to=lists/ overwrite=yes", "retailer": "push connection=retailer"}
 RESUMES_WITHIN_S = 120
 
 
@@ -40,6 +41,8 @@ class Remedies:
     def perform(self, event: str) -> None:
         {
             "rewritten-rule": self._rewrite_rules,
+            "misdirected-rule": self._misdirect_rules,
+            "disabled-rule": self._disable_rules,
             "repaired-batch": self._repair_batches,
             "collected-push": self._collect_unconfirmed_file,
             "refused-login": self._refuse_logins,
@@ -79,13 +82,53 @@ class Remedies:
                     self._company.wait(f"a {state} event of {rule}", partial(self._is_at_mistake, rule, state))
                     self._hosts.report(f"{(edit := edits.pop())} an action of {rule}, which has a {state} event")
                     self._set_actions(rule, EDITS[edit]([NOTICE, *actions]))
-                    self._hosts.admin("event", "retry", "--rule", rule, "--waiting", check=False)
+                    if state == "failed":
+                        self._hosts.admin("event", "retry", "--rule", rule, check=False)
             for rule, actions in originals.items():
                 self._wait_for_end(rule)
                 self._set_actions(rule, actions)
 
     def _is_at_mistake(self, rule: str, state: str) -> bool:
         return any("misspelled" in one["error"] for one in self._administrator.events(state, rule))
+
+    def _misdirect_rules(self) -> None:
+        """Rules push to the wrong partner, which is down or paused. It is back as soon as they are corrected."""
+        faults = self._random.sample([self._company.outage, self._pause], 2)
+        for (wrong, push), fault in zip(WRONG_PUSHES.items(), faults, strict=True):
+            originals = {rule: self._rule(rule)["actions"] for rule, right in PUSHING_RULES.items() if right != wrong}
+            self._hosts.report(f"{' and '.join(originals)} will push to {wrong} during its {fault.__name__.strip('_')}")
+            with fault(wrong):
+                for rule, actions in originals.items():
+                    self._set_actions(rule, [push if one.startswith("push") else one for one in actions])
+                for rule in originals:
+                    self._company.wait(f"a waiting push of {rule}", partial(self._company.waits_for, rule, wrong))
+                self._company.wait_for_days(1)
+                for rule, actions in originals.items():
+                    self._set_actions(rule, actions)
+            self._hosts.admin("connection", "test", wrong)
+            for rule in PUSHING_RULES:
+                self._wait_for_end(rule)
+
+    @contextmanager
+    def _pause(self, connection: str) -> Iterator[None]:
+        self._hosts.admin("connection", "pause", connection)
+        yield
+        self._hosts.admin("connection", "resume", connection)
+
+    def _disable_rules(self) -> None:
+        """Rules are disabled during an outage, and outlast it. The days stop, because such a rule takes no new file."""
+        company = self._company
+        with company.outage("bank"), company.outage("retailer"):
+            company.build_backlog()
+            for rule in PUSHING_RULES:
+                self._hosts.admin("rule", "set", rule, "--disabled")
+        with company.ledger.suspension(PUSHING_RULES):
+            company.catch_up("retailer")
+            company.catch_up("bank", "exports")  # this rule is still enabled
+            company.check_states()
+        for rule in PUSHING_RULES:
+            self._hosts.admin("rule", "set", rule, "--enabled")
+        company.start_days()
 
     def _repair_batches(self) -> None:
         """Without the rule's failure action, a failed batch's files stay in the sender's directory."""

@@ -6,18 +6,27 @@ cluster's times, because some events change its clocks.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from tests.soaks.site.checks import confidentiality, delivery, records, wholeness
-from tests.soaks.site.checks.evidence import Evidence, collect
+from tests.soaks.site.checks import confidentiality, delivery, records, states, wholeness
+from tests.soaks.site.checks.evidence import Evidence, collect, collect_states
 from tests.soaks.site.checks.findings import Findings
 from tests.soaks.site.ledger import Ledger
 
 if TYPE_CHECKING:
     from tests.soaks.site.hosts import Hosts
 
-CHECKS = {"delivery": delivery, "confidentiality": confidentiality, "records": records, "wholeness": wholeness}
+CHECKS = {
+    "delivery": delivery,
+    "confidentiality": confidentiality,
+    "records": records,
+    "states": states,
+    "wholeness": wholeness,
+}
+STEADY_WITHIN_S = 120
+"""How long events may take to reach the partner that is down, and `status` to report that."""
 
 
 def verify(hosts: Hosts, ledger: Ledger) -> list[str]:
@@ -25,6 +34,18 @@ def verify(hosts: Hosts, ledger: Ledger) -> list[str]:
     evidence = collect(hosts, ledger)
     evidence.save(ledger.file.with_name("evidence.json"))
     return judge(ledger, evidence, hosts.report)
+
+
+def verify_states(hosts: Hosts, ledger: Ledger) -> list[str]:
+    """Runs only the check of the states, while deliveries wait. No client may be active."""
+    deadline = time.monotonic() + STEADY_WITHIN_S
+    while True:
+        findings = Findings((*states.REQUIRED, "unfinished deliveries"))
+        states.check(ledger, collect_states(hosts, ledger), findings)
+        if not findings.violations() or time.monotonic() > deadline:
+            hosts.report(f"states: compared {findings.summary()}; {len(findings.violations())} violations")
+            return [f"states: {one}" for one in findings.violations()]
+        time.sleep(1)
 
 
 def judge(ledger: Ledger, evidence: Evidence, report: Callable[[str], None] = print) -> list[str]:

@@ -10,7 +10,18 @@ from raftmft.core.audit.kinds import ActionStep
 from tests.soaks.site.checks.evidence import ARCHIVE, ERRORS, QUARANTINE, Evidence
 from tests.soaks.site.checks.files import NEVER, File, Files, name_of, unnumbered
 from tests.soaks.site.checks.findings import Findings, grouped
-from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, UNKNOWN, Arrival, Deletion, Draft, Ledger, Listing, Read
+from tests.soaks.site.ledger import (
+    ACKNOWLEDGED,
+    REFUSED,
+    UNKNOWN,
+    Arrival,
+    Deletion,
+    Draft,
+    Ledger,
+    Listing,
+    Read,
+    Suspension,
+)
 
 REQUIRED = (
     "contents",
@@ -31,6 +42,8 @@ def check(ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
     deliveries = _Deliveries(ledger, evidence, findings)
     deliveries.check_contents()
     deliveries.check_order()
+    for suspension in ledger.all(Suspension):
+        deliveries.check_suspension(suspension)
     for file in deliveries.files.all:
         if file.acknowledged < NEVER and not file.upload.is_infected:
             deliveries.check_file(file)
@@ -209,6 +222,14 @@ class _Deliveries:
                     f"{file} arrived after {ahead}",
                 )
                 newest[upload.sequence] = max(ahead, file, key=lambda one: one.began)
+
+    def check_suspension(self, suspension: Suspension) -> None:
+        for file in self.files.all:
+            if file.upload.sequence in suspension.sequences and file.began < suspension.began:
+                times = [one.began for one in self.arrivals[file.upload.digest] if one.began > suspension.began]
+                if times:
+                    is_held = min(times) > suspension.ended
+                    self.expect("files of disabled rules", is_held, f"{file} arrived while its rule was disabled")
 
     def _arrived(self, digest: str) -> float:
         return min((one.began for one in self.arrivals[digest]), default=NEVER)

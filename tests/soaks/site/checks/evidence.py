@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import tempfile
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass, field
@@ -27,7 +28,8 @@ ERRORS = "/:errors/"
 QUARANTINE = "/:quarantine/"
 RECEIPTS_PER_KIND = 5
 """Each receipt hashes up to two audit packs, and a run has about 25 kinds and three verifications."""
-UNKNOWN_OUTCOME = "the outcome is unknown"
+UNKNOWN_OUTCOME = "the outcome is unknown(?!, because the cluster was restored)"
+"""A restore excuses no repetition, because the administrator asks the partner."""
 LIMIT_S = 600
 
 
@@ -45,6 +47,12 @@ class Evidence:
     """The error of each verification of the whole history, or an empty string."""
     unknown: list[str] = field(default_factory=list)
     """The digests of the repeated or failed arrivals whose timeline states an unknown outcome."""
+    undelivered: list[Row] = field(default_factory=list)
+    """The result of `transfer list --undelivered`."""
+    events: list[Row] = field(default_factory=list)
+    """The events that are not done."""
+    counts: dict[str, int] = field(default_factory=dict)
+    """The count of each kind of problem in `status`."""
 
     def save(self, file: Path) -> None:
         file.write_text(json.dumps(asdict(self)))
@@ -63,7 +71,8 @@ def collect(hosts: Hosts, ledger: Ledger) -> Evidence:
     if not key.exists():
         key.write_text(api.get("/api/v1/audit/key")["key"])
     shared = [one["name"] for one in api.get("/api/v1/folders")["folders"]]
-    evidence = Evidence(files=_download(hosts, shared, folder))
+    evidence = collect_states(hosts, ledger)
+    evidence.files = _download(hosts, shared, folder)
     homes = [f"/{one['name']}" for one in api.get("/api/v1/users")["users"] if one["name"] not in HARNESS_USERS]
     by_size = ledger.digests_by_size()
     for home in homes:
@@ -76,18 +85,9 @@ def collect(hosts: Hosts, ledger: Ledger) -> Evidence:
             evidence.kept += _kept(api, "versions", location)
 
     first, *others = hosts.working()
-    evidence.transfers = list(_transfers(hosts, first))
     for name in others:
         differences = set(map(json.dumps, _transfers(hosts, name))) ^ set(map(json.dumps, evidence.transfers))
         evidence.verifications[f"the transfers of {name} against those of {first}"] = " ".join(sorted(differences)[:4])
-    arrivals = grouped(ledger.all(Arrival), lambda one: one.digest)
-    evidence.unknown = [
-        digest
-        for row in evidence.transfers
-        if (digest := row["digest"] or by_size.get(row["size"]))
-        and len(arrivals[digest]) > (0 if row["delivery"] in ("failed", "unknown") else 1)
-        and UNKNOWN_OUTCOME in json.dumps(api.get(f"/api/v1/transfers/{row['id']}", LIMIT_S)["timeline"])
-    ]
     evidence.receipts = {row["id"]: _receipt(api, row["id"], key.read_text()) for row in _sample(evidence.transfers)}
 
     number = len(list(folder.glob("checkpoint-*.json")))
@@ -103,6 +103,27 @@ def collect(hosts: Hosts, ledger: Ledger) -> Evidence:
         )
         error = f"exit status {done.returncode}: {done.stderr.decode()}" if done.returncode else ""
         evidence.verifications[f"the audit log against {checkpoint.name}"] = error
+    return evidence
+
+
+def collect_states(hosts: Hosts, ledger: Ledger) -> Evidence:
+    """Collects only the transfers, the events and `status`."""
+    api = hosts.api()
+    first = hosts.working()[0]
+    by_size = ledger.digests_by_size()
+    evidence = Evidence(transfers=list(_transfers(hosts, first)))
+    evidence.undelivered = list(_transfers(hosts, first, undelivered="true"))
+    for state in ("waiting", "failed"):
+        evidence.events += api.get("/api/v1/events", state=state, limit=1000)["events"]
+    evidence.counts = {one["kind"]: one["count"] for one in api.get("/api/v1/status")["attention"]}
+    arrivals = grouped(ledger.all(Arrival), lambda one: one.digest)
+    evidence.unknown = [
+        digest
+        for row in evidence.transfers
+        if (digest := row["digest"] or by_size.get(row["size"]))
+        and len(arrivals[digest]) > (0 if row["delivery"] == "failed" else 1)
+        and re.search(UNKNOWN_OUTCOME, json.dumps(api.get(f"/api/v1/transfers/{row['id']}", LIMIT_S)["timeline"]))
+    ]
     return evidence
 
 
@@ -144,12 +165,12 @@ def _kept(api: Client, kind: str, path: str) -> Iterator[Row]:
         after = page[-1]["version"]
 
 
-def _transfers(hosts: Hosts, member: str) -> Iterator[Row]:
+def _transfers(hosts: Hosts, member: str, **query: str) -> Iterator[Row]:
     api = Client(str(hosts.folder / member), None)
     before = None
     hosts.wait(f"the transfer index of {member}", lambda: not api.get("/api/v1/transfers")["indexing"], LIMIT_S)
     while True:
-        page = api.get("/api/v1/transfers", LIMIT_S, limit=2000, before=before)
+        page = api.get("/api/v1/transfers", LIMIT_S, limit=2000, before=before, **query)
         yield from (row for row in page["transfers"] if row["user"] not in HARNESS_USERS)
         if not (before := page["next"]):
             return

@@ -10,7 +10,6 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
 from posixpath import normpath
 
-from tests.soaks.site.checks.delivery import SERVERS
 from tests.soaks.site.checks.evidence import Evidence, Row
 from tests.soaks.site.checks.files import Files, unnumbered
 from tests.soaks.site.checks.findings import Findings, grouped
@@ -18,7 +17,6 @@ from tests.soaks.site.ledger import (
     ACKNOWLEDGED,
     REFUSED,
     UNKNOWN,
-    Arrival,
     Deletion,
     Draft,
     Ledger,
@@ -33,7 +31,7 @@ REQUIRED = (
     "listed downloads",
     "audited opens",
     "audited deletions",
-    "delivery states",
+    "owners of transfers",
     "receipts",
     "verifications",
 )
@@ -55,7 +53,7 @@ def check(ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
         lambda one: (one.user, one.path),
         [(one["user"], one["path"]) for one in audit["remove"]],
     )
-    _check_delivery_states(ledger, files, evidence, findings)
+    _check_owners(ledger, files, evidence, findings)
     _check_receipts(files, evidence, findings)
     for what, error in evidence.verifications.items():
         findings.expect("verifications", not error, f"verifying {what} failed: {error}")
@@ -178,32 +176,13 @@ def _check_downloads(
         )
 
 
-def _check_delivery_states(ledger: Ledger, files: Files, evidence: Evidence, findings: Findings) -> None:
-    arrived = {one.digest for one in ledger.all(Arrival)}
-    stored = (row for row in evidence.transfers if (row["kind"], row["result"]) == ("upload", "ok"))
-    uploads = grouped(stored, files.digest_in)
-    for file in files.all:
-        rows = uploads[file.upload.digest]
-        has_arrived = file.upload.digest in arrived
-        for row in rows:
+def _check_owners(ledger: Ledger, files: Files, evidence: Evidence, findings: Findings) -> None:
+    for row in evidence.transfers:
+        if (row["kind"], row["result"]) == ("upload", "ok") and (file := files.by_digest.get(files.digest_in(row))):
             findings.expect(
                 "owners of transfers",
                 row["account"] in (ledger.user_of(file.upload.account), None),
                 f"{file} is attributed to {row['account']}",
-            )
-        if any(receiver in SERVERS for receiver, _ in file.upload.destinations):
-            states = {row["delivery"] for row in rows}
-            # A push that was complete but not confirmed is reported as superseded, or as failed and unknown.
-            possible = {
-                "done",
-                "superseded",
-                *(("failed", "unknown") if file.upload.digest in evidence.unknown else ()),
-            }
-            agrees = states & possible if has_arrived else "done" not in states
-            findings.expect(
-                "delivery states",
-                agrees,
-                f"{file} has {'' if has_arrived else 'not '}arrived, but is reported as {states}",
             )
 
 
