@@ -10,8 +10,8 @@ import paramiko
 import pytest
 from playwright.sync_api import expect
 
+from raftmft.core.audit.transfer_csv import CSV_HEADER
 from raftmft.core.options import ALWAYS_KEY
-from raftmft.features.transfers.export import CSV_HEADER
 from tests.support.browser.accessibility import faults
 from tests.support.browser.inputs import hits
 from tests.support.browser.people import Person

@@ -16,8 +16,8 @@ from raftmft.cli.common.impact import LIMIT_S, Preview, PreviewedCommand
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment, any_holder_option, combined
 from raftmft.cli.common.output import exit_if_json, note_holders, note_removed, print_table, progress, say, size_text
 from raftmft.cli.transfers.documents import COMMANDS
+from raftmft.core.audit import transfer_csv
 from raftmft.errors import RaftmftError
-from raftmft.features.transfers import export
 from raftmft.features.transfers.model import DEFAULT_LIMIT, FAILED, KINDS, MAX_LIMIT, OK, RESULTS, parse_id
 from raftmft.text.display import actor_text, clipped, counted, one_line
 
@@ -143,13 +143,13 @@ def list_transfers(client: Client, output: str, failed: bool, undelivered: bool,
 
 def _print_csv(client: Client, filters: dict[str, Any]) -> None:
     """Prints all matching transfers page by page, or only the first page if the filters have a limit."""
-    query = filters | {"limit": filters["limit"] or export.PAGE_ROWS}
+    query: dict[str, Any] = filters | {"limit": filters["limit"] or transfer_csv.PAGE_ROWS}
     page = _complete(client, "/api/v1/transfers", **query)
     note_holders(page)
-    click.echo((export.CSV_HEADER + export.csv_rows(page["transfers"])).encode(), nl=False)
+    click.echo((transfer_csv.CSV_HEADER + transfer_csv.csv_rows(page["transfers"])).encode(), nl=False)
     while page["next"] and not filters["limit"]:
         page = _complete(client, "/api/v1/transfers", warns=False, **query | {"before": page["next"]})
-        click.echo(export.csv_rows(page["transfers"]).encode(), nl=False)
+        click.echo(transfer_csv.csv_rows(page["transfers"]).encode(), nl=False)
     if page["next"]:
         click.echo(f"there are older transfers: omit --limit, or continue with --before {page['next']}", err=True)
     else:

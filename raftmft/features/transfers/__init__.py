@@ -12,7 +12,6 @@ rebuilds.
     indexing/      interprets the records
     database.py    the file and its tables
     search.py      lists transfers, with the search blocks of blocks.py and the further names of derived.py
-    export.py      formats a list as CSV
     sums.py        counts transfers, for the charts of reports/activity.py
     accounts.py    follows renamed users, and limits managers to their own
     timeline.py    follows one file

@@ -14,11 +14,11 @@ from typing import Any
 import trio
 from starlette.responses import Response, StreamingResponse
 
+from raftmft.core.audit import transfer_csv
 from raftmft.core.audit.formats import BOM, csv_text, json_line
 from raftmft.core.audit.log import CSV_COLUMNS
 from raftmft.core.audit.removed import OVERTAKEN
 from raftmft.errors import RaftmftError
-from raftmft.features.transfers import export
 from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.config.yaml_file import export_text
 from raftmft.raft.snapshots import frame_of
@@ -97,16 +97,16 @@ class Downloads:
 
     async def _transfers(self, call: Call) -> Response:
         async def complete_page(**query: Any) -> Any:
-            page = await self._ask(call, "GET", "/transfers", limit=export.PAGE_ROWS, **query)
+            page = await self._ask(call, "GET", "/transfers", limit=transfer_csv.PAGE_ROWS, **query)
             if page["indexing"]:
                 raise RaftmftError("this node is still indexing transfers; export them later, or on another node")
             return page
 
         async def lines(page: dict[str, Any]) -> AsyncIterator[str]:
-            yield export.CSV_HEADER + export.csv_rows(page["transfers"])
+            yield transfer_csv.CSV_HEADER + transfer_csv.csv_rows(page["transfers"])
             while page["next"]:
                 page = await complete_page(before=page["next"])
-                yield export.csv_rows(page["transfers"])
+                yield transfer_csv.csv_rows(page["transfers"])
 
         return _file("transfers.csv", "text/csv", lines(await complete_page()))
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 from playwright.sync_api import expect
 
-from raftmft.features.transfers.export import PAGE_ROWS
+from raftmft.core.audit.transfer_csv import PAGE_ROWS
 from tests.support.browser.accessibility import faults_in_soak, too_wide
 from tests.support.browser.steps import SHARED_TAB, begin, do, row, visit
 from tests.support.cluster.rule_events import events
