@@ -147,8 +147,9 @@ def close(client: Client, output: str, number: int) -> None:
 def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
     """Delete events without running their remaining actions.
 
-    Select one event by its ID, or the failed events of a rule with --rule. This cannot be undone. Dropping a batch also
-    stops the failure actions on its remaining files. The audit log names the administrator.
+    Select one event by its ID, or the failed events of a rule with --rule. Events that wait for a decision need --held
+    or --waiting. This cannot be undone. Dropping a batch also stops the failure actions on its remaining files. The
+    audit log names the administrator.
     """
     _check(which)
     preview.confirm("event drop", "Drop these events?", **which)

@@ -13,12 +13,13 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any
 
+from raftmft.core.audit.kinds import HAS_CONFIRMED
 from raftmft.core.command import Handlers
 from raftmft.core.rules import retries
 from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventRetry, EventsConfirm, EventsHold
 from raftmft.core.rules.event import HELD, Event
-from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, HELD_MS, MAX_RETRIED, Events
+from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, HELD_MS, MAX_RETRIED, WAITING, Events
 from raftmft.core.rules.file_lists import DEFERRED_HOLD
 from raftmft.core.rules.registry import RuleRegistry, origin_of
 from raftmft.core.state import State
@@ -128,7 +129,7 @@ class EventHolds:
                 continue
             records = retries.with_outside_steps_finished(event, self._registry.spec_of(event.version))
             self._state.db.execute("UPDATE events SET records = ? WHERE id = ?", (json.dumps(records), event.id))
-            self._events.states.changed(event, "waiting", f"{command.actor} has confirmed that it was delivered")
+            self._events.states.changed(event, WAITING, command.actor + HAS_CONFIRMED)
             self._events.retry(EventRetry((event.id,), actor=command.actor))
             count += 1
         return {"events": count}

@@ -81,12 +81,13 @@ class HeldDestinations:
             first = min(self.paused, key=lambda one: one.paused_ms)
             name = only(names)
             end = f", until {iso(first.resume_ms)}" if name and first.resume_ms else ""
+            each = "" if name else f" ({self._shares(self.paused)})"
             yield AttentionEntry(
                 PAUSED,
                 len(names),
                 f"The {named('connection', names)} "
                 f"{'has been paused for' if name else 'have been paused for up to'} "
-                f"{self._age(first.paused_ms)}{end}; {self._queue(self.paused)}.",
+                f"{self._age(first.paused_ms)}{end}; {self._queue(self.paused)}{each}.",
                 command_for("connection resume", name) if name else "raftmft connection list",
                 name,
             )
@@ -99,6 +100,12 @@ class HeldDestinations:
         return f"The {label} is down (for {self._age(one.since_ms)}); {self._queue([one])}."
 
     def _queue(self, destinations: list[Destination]) -> str:
+        return f"{counted(self._count(destinations), 'event is', 'events are')} waiting"
+
+    def _shares(self, destinations: list[Destination]) -> str:
+        shown = sorted(destinations)[:MAX_NAMED]
+        return ", ".join(f"{self._count([one])} for {one.name.removeprefix(CONNECTION)}" for one in shown)
+
+    def _count(self, destinations: list[Destination]) -> int:
         names = {one.name for one in destinations}
-        count = sum(group.events for group in self._waiting if not names.isdisjoint(group.destinations))
-        return f"{counted(count, 'event is', 'events are')} waiting"
+        return sum(group.events for group in self._waiting if not names.isdisjoint(group.destinations))

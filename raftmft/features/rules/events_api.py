@@ -207,7 +207,8 @@ class EventsApi:
         reasons: list[str] = []
         async for page in self._pages(body):
             if drop:
-                selected += [event.id for event in page]
+                takes_held = body.get("held") or body.get("waiting")
+                selected += [event.id for event in page if takes_held or not event.hold]
                 continue
             omitted = {event.id: event for event in page if self._is_omitted(event, body)}
             ids, errors = await self._checks.retry([event for event in page if event.id not in omitted])

@@ -79,13 +79,14 @@ class RulePreviews(Previews):
 
 
 def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: bool, held: bool = False) -> Impact:
-    """Previews dropping one event, or a rule's failed or `held` events and, with `waiting`, its waiting ones."""
+    """Previews dropping one event, or a rule's failed or `held` events or, with `waiting`, all unfinished ones."""
     size = "size + (SELECT coalesce(sum(size), 0) FROM batches WHERE event = id)"
     if number is not None:
         events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size=size)
     else:
         is_held = "hold != ''" if view.level >= RELEASE_0_7 else "0"
-        is_chosen = f"(state = ? AND {is_held if held else 1}) OR (state = ? AND ?)"
+        of_failed = is_held if held else "1" if waiting else f"NOT ({is_held})"
+        is_chosen = f"(state = ? AND {of_failed}) OR (state = ? AND ?)"
         events = view.total(f"events WHERE rule = ? AND ({is_chosen})", rule, FAILED, WAITING, waiting, size=size)
     impact = Impact()
     impact.lose("events", events)

@@ -89,6 +89,15 @@ def test_both_partners_are_named_with_all_the_events_behind_the_head_of_a_queue(
     assert waiting == {"shop": 18_800, "bank": 1}
 
 
+def test_each_paused_connection_has_its_own_count(site):
+    for name in ("bank", "tax"):
+        site.rule(name, f"push connection={name}")
+        site.ok(c.ConnectionPause(name, True))
+    site.arrive()
+    site.multiply(1, 1099)
+    assert site.entries()["paused-connections"].text.endswith("1101 events are waiting (1100 for bank, 1 for tax).")
+
+
 def test_a_backlog_does_not_hide_an_error_of_the_same_rule(site):
     site.rule("r", "move to=x", "push connection=shop")
     site.arrive(2)

@@ -205,6 +205,7 @@ async def test_a_removal_holds_the_events_of_each_version_until_held_ones_are_re
     assert [event.hold for event in node.machine.events.page()] == ["held", "held"]
     refusal = await node.events.ask("POST", RETRY, {"rule": "r"})
     assert "2 of 2 events not retried: event 2: an administrator has removed its file" in refusal.json["error"]
+    assert await node.events.do("POST", "/api/v1/events/drop", {"rule": "r"}) == {"events": 0}
     listed = await node.events.do("GET", "/api/v1/events?state=held")
     assert [event["hold"] for event in listed["events"]] == ["held", "held"]
     node.down = set()

@@ -165,6 +165,18 @@ async def test_a_delivery_follows_the_holds_retries_and_rule_of_its_event(site):
     assert (await site.names(connection="bank"), await site.names(connection="tax (EU)")) == ([], ["a"])
 
 
+async def test_a_delivery_that_is_confirmed_after_a_restore_has_reached_its_connection(site):
+    site.pushing("r", "bank")
+    site.send("a")
+    site.ok(c.ClusterPause("backup", "snapshot", site.now_ms, site.index))
+    site.ok(c.ClusterResume())
+    assert await site.states() == ["unknown", "r unknown"]
+    site.ok(c.EventsConfirm((1,), "root"))
+    site.ok(c.EventAttempt(1, site.machine.events.get(1).turn, answer="not repeated"))
+    assert await site.states() == ["done", "r done"]
+    assert await site.names(connection="bank") == ["a"]
+
+
 async def test_only_a_finished_and_visible_upload_can_match_no_rule(site):
     site.pushing("r", "bank", names="*.csv")
     site.send("a")

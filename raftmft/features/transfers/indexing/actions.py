@@ -10,6 +10,7 @@ from raftmft.core.audit.kinds import (
     FILE_ADDED,
     FILE_REMOVED,
     GAVE_UP,
+    HAS_CONFIRMED,
     ON_FAILURE,
     RULE_RUN,
     SENT,
@@ -101,6 +102,10 @@ class Actions:
             reason=ActionResult.parse(record.outcome).answer,
             remaining=":".join(change.connections),
         )
+        if record.outcome.endswith(HAS_CONFIRMED):
+            self._db.execute(
+                f"UPDATE events SET reached = trim(reached || ':' || remaining, ':') WHERE {OF_EVENT}", (event,)
+            )
         if change.state == WITHDRAWN:
             # A rule did match, but the upload has turned out to be unfinished.
             self._writer.change(self.transfers_of(event, record.path, change.cause)[1], is_tracked=False)
