@@ -72,7 +72,7 @@ DEFECTS: dict[str, Defect] = {
     "miscounted-holds": Defect(
         "states", "features/rules/attention.py", '"held-events", rules.total()', '"held-events", len(rules)'
     ),
-    "forgetful-resume": Defect("delivery", "core/pause.py", "self._rules.holds.hold(event, UNKNOWN, RESTORED)", "pass"),
+    "forgetful-resume": Defect("delivery", "core/pause.py", " or self._hold_events(pause):", ":"),
     # This needs the event misdirected-rule, and the next one disabled-rule.
     "outdated-events": Defect(
         "confidentiality", "core/rules/following.py", "rule is not None and rule.version not in", "False and 0 not in"
