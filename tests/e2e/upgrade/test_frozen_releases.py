@@ -65,12 +65,18 @@ def unpacked_host(hosts):
 
 
 def restore(hosts, contents, *source, copies=True):
+    """Restores and resumes a cluster, and checks its objects."""
     where = ["--data-dir", str(hosts.folder / "restored"), "--advertise", "127.0.0.1", "--listen", "127.0.0.1"]
     where += ["--name", "restored", *port_options("--https-port")]
     done = hosts.run("restore", *map(str, source), "--passphrase-file", str(hosts.folder / "pass"), *where)
     assert done.returncode == 0, done.stderr.decode()
     node = start(hosts, Host("restored", hosts.folder / "restored"), contents, copies)
+    # `resume` holds the waiting event of this rule, so those objects are compared before it.
+    of_event = {route: old for route, old in contents["objects"].items() if route.endswith("forward")}
+    assert_same_objects(node, contents | {"objects": of_event})
     node.run("resume", "--yes")
+    others = {route: old for route, old in contents["objects"].items() if route not in of_event}
+    assert_same_objects(node, contents | {"objects": others})
     return node
 
 
@@ -120,7 +126,7 @@ def assert_work_continues(node, contents):
         expected[f"/restored{number}"] = sha256
     if event := contents.get("waiting_event"):
         node.run("user", "add", user := event["needs_user"], "--password-stdin", input=PASSWORD.encode())
-        node.run("event", "retry", "--rule", event["rule"], "--waiting")
+        node.run("event", "retry", "--rule", event["rule"], "--waiting", "--held")
         copied = wait_for("the event's copy", lambda: node.files(user).get(event["file"]))
         assert copied["sha256"] == contents["files"]["ann"][event["file"]]["sha256"]
     assert_arrive(node, expected)
@@ -240,7 +246,6 @@ def test_a_repository_is_restored_whole(hosts, version):
     contents = without_large_files(CONTENTS[version])
     unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
     node = restore(hosts, contents, "--from", hosts.folder / "repository")
-    assert_same_objects(node, contents)
     assert_same_content(node, contents)
     assert_work_continues(node, contents)
     assert_backups_continue(node)
@@ -252,9 +257,6 @@ def test_a_backup_file_restores_everything_but_the_content_of_files(hosts, versi
     unpack(FROZEN / f"{version}.tar.xz", hosts.folder)
     source = (hosts.folder / "state.backup", "--key-export", hosts.folder / "key.export")
     node = restore(hosts, contents, *source, copies=False)
-    # The waiting event of this rule fails, because its file has no content.
-    objects = {route: old for route, old in contents["objects"].items() if not route.endswith("forward")}
-    assert_same_objects(node, contents | {"objects": objects})
     for user, files in contents["files"].items():
         listed = {path: {key: value for key, value in file.items() if key != "sha256"} for path, file in files.items()}
         assert node.files(user, content=False) == listed
