@@ -41,7 +41,8 @@ def verify_states(hosts: Hosts, ledger: Ledger) -> list[str]:
     deadline = time.monotonic() + STEADY_WITHIN_S
     while True:
         findings = Findings((*states.REQUIRED, "unfinished deliveries"))
-        states.check(ledger, collect_states(hosts, ledger), findings)
+        collect_states(hosts, ledger, evidence := Evidence())
+        states.check(ledger, evidence, findings)
         if not findings.violations() or time.monotonic() > deadline:
             hosts.report(f"states: compared {findings.summary()}; {len(findings.violations())} violations")
             return [f"states: {one}" for one in findings.violations()]

@@ -71,8 +71,7 @@ def collect(hosts: Hosts, ledger: Ledger) -> Evidence:
     if not key.exists():
         key.write_text(api.get("/api/v1/audit/key")["key"])
     shared = [one["name"] for one in api.get("/api/v1/folders")["folders"]]
-    evidence = collect_states(hosts, ledger)
-    evidence.files = _download(hosts, shared, folder)
+    evidence = Evidence(files=_download(hosts, shared, folder))
     homes = [f"/{one['name']}" for one in api.get("/api/v1/users")["users"] if one["name"] not in HARNESS_USERS]
     by_size = ledger.digests_by_size()
     for home in homes:
@@ -84,6 +83,7 @@ def collect(hosts: Hosts, ledger: Ledger) -> Evidence:
         if not location.startswith((ARCHIVE, QUARANTINE)):
             evidence.kept += _kept(api, "versions", location)
 
+    collect_states(hosts, ledger, evidence)
     first, *others = hosts.working()
     for name in others:
         differences = set(map(json.dumps, _transfers(hosts, name))) ^ set(map(json.dumps, evidence.transfers))
@@ -106,12 +106,12 @@ def collect(hosts: Hosts, ledger: Ledger) -> Evidence:
     return evidence
 
 
-def collect_states(hosts: Hosts, ledger: Ledger) -> Evidence:
-    """Collects only the transfers, the events and `status`."""
+def collect_states(hosts: Hosts, ledger: Ledger, evidence: Evidence) -> None:
+    """Adds the transfers, the events and `status` to the evidence."""
     api = hosts.api()
     first = hosts.working()[0]
     by_size = ledger.digests_by_size()
-    evidence = Evidence(transfers=list(_transfers(hosts, first)))
+    evidence.transfers = list(_transfers(hosts, first))
     evidence.undelivered = list(_transfers(hosts, first, undelivered="true"))
     for state in ("waiting", "failed"):
         evidence.events += api.get("/api/v1/events", state=state, limit=1000)["events"]
@@ -124,7 +124,6 @@ def collect_states(hosts: Hosts, ledger: Ledger) -> Evidence:
         and len(arrivals[digest]) > (0 if row["delivery"] == "failed" else 1)
         and re.search(UNKNOWN_OUTCOME, json.dumps(api.get(f"/api/v1/transfers/{row['id']}", LIMIT_S)["timeline"]))
     ]
-    return evidence
 
 
 def _download(hosts: Hosts, shared: list[str], folder: Path) -> dict[str, str]:
