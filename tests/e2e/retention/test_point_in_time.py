@@ -133,3 +133,5 @@ def test_the_waiting_events_of_an_attack_do_not_reach_a_mirror_after_the_restore
     assert [file["size"] for file in listed] == [4, 4, 3]
     assert lone.run("event", "list", "--held").stdout.count(b" held ") == 2
     assert b"2 events dropped" in lone.run("event", "drop", "--rule", "mirror", "--held").stdout
+    preview = lone.run("transfer", "resend", "--rule", "mirror", "--dry-run")
+    assert b"2 transfers cannot be resent" in preview.stdout + preview.stderr

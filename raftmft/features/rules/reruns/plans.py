@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from raftmft.core.audit.formats import iso
+from raftmft.core.audit.kinds import REMOVED_BY_RESTORE
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.trash import recall_of
@@ -20,7 +21,7 @@ from raftmft.core.rules.retries import has_result
 from raftmft.core.rules.store import StoredRule, is_batched, kind_of
 from raftmft.core.state import Refuse
 from raftmft.features.transfers.indexing.batches import BatchMembers
-from raftmft.features.transfers.indexing.places import follow_tree
+from raftmft.features.transfers.indexing.places import Places, follow_tree
 from raftmft.features.transfers.indexing.writer import IndexerState
 from raftmft.features.transfers.lineage import Content, Lineage, Stay, downloaded, location_now
 from raftmft.features.transfers.model import DOWNLOAD, OK, Transfer, id_text
@@ -238,6 +239,13 @@ class Planner:
                 (upload,),
             )
         ]
+        for location, index, is_removed in self._db.execute(
+            "SELECT coalesce(label, '/' || user || path), coalesce(last_idx, idx), EXISTS (SELECT 1 FROM steps WHERE "
+            "owner = ?1 AND what = 'discarded' AND instr(detail, ?2)) FROM transfers WHERE no = ?1",
+            (upload, REMOVED_BY_RESTORE),
+        ):
+            if is_removed or Places(self._db, 0).has_gone_back(location, upload, index):
+                warnings.append(f"A restore has undone the upload of {location}. Check that it is still wanted.")
         self._plan.impact.warnings += warnings
         self._plan.is_recalled |= bool(warnings)
 

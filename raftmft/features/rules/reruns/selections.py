@@ -154,7 +154,7 @@ class SelectionResendApi(ResendApi):
         async for plan in Walk().over(planned, 16 * QUERY_COST):
             try:
                 if plan.is_recalled:
-                    raise Refuse(Code.CONFLICT, "an administrator has removed or moved it; resend it by its ID")
+                    raise Refuse(Code.CONFLICT, "an administrator has removed, moved or undone it; resend it by its ID")
                 await self._check(plan, force)
                 plans.append(plan)
             except Refuse as refusal:

@@ -126,6 +126,15 @@ class Places:
                 found = found or place
         return found
 
+    def has_gone_back(self, location: str, upload: int, index: int) -> bool:
+        """Returns whether an older file, as from a restore, has come to a location after an upload at a Raft index."""
+        directory, _, name = location.rpartition("/")
+        row = self._db.execute(
+            "SELECT 1 FROM places WHERE directory = ? AND name = ? AND idx > ? AND upload < ? LIMIT 1",
+            (self._directory(directory), name, index, upload),
+        ).fetchone()
+        return row is not None
+
     def put(self, location: str, index: int, upload: int, mark: int) -> None:
         """Records that a file has arrived. The caller has vacated the location."""
         directory, _, name = location.rpartition("/")
