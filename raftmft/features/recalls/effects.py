@@ -12,6 +12,7 @@ from raftmft.core.recalls.queries import RESTORABLE_DAYS, RecallQueries
 from raftmft.core.recalls.unrenamed import finished_name
 from raftmft.core.retention.tables import SYNTHETIC_VERSION
 from raftmft.core.retention.trash import recall_of
+from raftmft.core.rules import holds
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT, UPLOAD
 from raftmft.features.recalls.plan import RecallPlan
@@ -105,6 +106,8 @@ class Effects:
 
     def _add_events(self, impact: Impact) -> None:
         own = {one for file in self._files for one in self._queries.stopped_events(file.inode, file.version)}
+        if self._queries.holds_events:
+            own.update(holds.of_copies(self._view.db, {file.path: file.inode for file in self._files}))
         lists = [one for file in self._files for one in self._queries.lists(file.version) if one[:2] not in own]
         batches = {one[:2] for one in lists if one.position is not None}
         continuing = {one[:2] for one in lists if one.position is None and not self._queries.holds_events}

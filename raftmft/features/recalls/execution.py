@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from itertools import groupby
+from itertools import batched, groupby
 from typing import Any
 
 import trio
@@ -13,6 +13,9 @@ from raftmft.core.identity.commands import SessionKill
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.recalls.commands import DirectoryRecall, FileRecall
+from raftmft.core.rules import holds
+from raftmft.core.rules.commands import EventsHold
+from raftmft.core.rules.events import MAX_RETRIED
 from raftmft.core.state import Refuse
 from raftmft.features.recalls.plan import Item, RecallPlan, explained
 from raftmft.features.retention.file_restore.execution import COMMAND_LIMIT_S
@@ -60,6 +63,7 @@ class Execution:
         elif plan.refusal:
             self._refusals.append(plan.refusal)
         if not self._refusals:
+            await self._hold_copies(files)
             await for_each(files, self._step)
             if self._done and self._machine.options.opens_are_deferred:
                 await self._end_late_readers()
@@ -84,6 +88,15 @@ class Execution:
             "events": len(self._events),
             "warnings": self._warnings,
         }
+
+    async def _hold_copies(self, files: list[Item]) -> None:
+        if self._plan.request.keep_events or not self._machine.events.follow_rules:
+            return
+        inodes = {file.path: file.inode for file in files}
+        events = await read_view(self._machine.path, lambda view: holds.of_copies(view.db, inodes))
+        for page in batched((number for number, _ in events), MAX_RETRIED, strict=False):
+            await self._epoch.value(EventsHold(page, "an administrator has removed or moved the original of its file"))
+            self._events.update(page)
 
     async def _step(self, item: Item) -> None:
         """A file that is refused does not keep the others with the wrong partner."""
