@@ -23,8 +23,9 @@ from raftmft.core.members.rsa_keys import RSA_MIGRATED_MS
 from raftmft.core.outcome import Code
 from raftmft.core.retention.management import Retention
 from raftmft.core.rules.commands import EventRetry
-from raftmft.core.rules.event import HELD, RESTORED, UNKNOWN
-from raftmft.core.rules.events import AT_ONCE, MAX_RETRIED
+from raftmft.core.rules.event import ASK_RECEIVER, HELD, UNKNOWN
+from raftmft.core.rules.events import AT_ONCE, FAILED, MAX_RETRIED
+from raftmft.core.rules.holds import RESTORED_INDEX, RESTORED_MS
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import PAUSE, ClusterSettings
@@ -43,7 +44,8 @@ NOTICE = (
 NOT_PAUSED = "the cluster is not paused, so there is nothing to resume; see raftmft status"
 MAX_SOURCE_CHARS = 300
 MAX_SNAPSHOT_CHARS = 80
-_RESTORED_MS = "restored_ms"
+MAX_ERROR_CHARS = 150
+RESTORED = "the outcome is unknown, because the cluster was restored from a backup in which this event was not done"
 _HELD_UP_TO = "resume_held_up_to"
 
 
@@ -182,18 +184,20 @@ class RestorePause:
             (self._settings.get(_HELD_UP_TO, 0), MAX_RETRIED),
         ).fetchall()
         for event in filter(None, (self._rules.events.get(number) for (number,) in rows)):
-            self._rules.holds.hold(event, UNKNOWN, RESTORED)
+            failure = f" it had failed: {clipped(event.error, MAX_ERROR_CHARS)};" if event.state == FAILED else ""
+            self._rules.holds.hold(event, UNKNOWN, f"{RESTORED};{failure} {ASK_RECEIVER}")
         has_more = len(rows) == MAX_RETRIED
-        self._settings.put(_RESTORED_MS, pause.since_ms)
+        self._settings.put(RESTORED_MS, pause.since_ms)
+        self._settings.put(RESTORED_INDEX, pause.backup_index)
         self._settings.put(_HELD_UP_TO, rows[-1][0] if has_more else 0)
         return has_more
 
     def _hold_run(self, rule: str, due_ms: int) -> None:
         """Holds the event that makes up for a scheduled run from before the restore."""
-        if self._settings.get(_RESTORED_MS, 0) >= due_ms:
+        if self._settings.get(RESTORED_MS, 0) >= due_ms:
             event = self._rules.events.get(self._settings.get("last_event", 0))
             if event is not None and (event.rule, event.facts["index"]) == (rule, self._state.index):
-                self._rules.holds.hold(event, UNKNOWN, RESTORED)
+                self._rules.holds.hold(event, UNKNOWN, f"{RESTORED}; {ASK_RECEIVER}")
 
     def _store(self, pause: Pause) -> None:
         self._settings.put(PAUSE, json.dumps(asdict(pause), sort_keys=True))

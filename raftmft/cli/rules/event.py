@@ -109,8 +109,8 @@ def show(client: Client, output: str, number: int) -> None:
 @click.option(
     "--delivered",
     is_flag=True,
-    help="The partner has the file whose outcome is unknown. Go on after it. With --rule, this applies to the events "
-    "that 'raftmft resume' has held.",
+    help="The receiver that the event names has the file whose outcome is unknown. Go on after that action. With "
+    "--rule, this omits pushes that got no answer.",
 )
 def retry(client: Client, output: str, preview: Preview, delivered: bool, **which: Any) -> None:
     """Retry events now.
@@ -181,4 +181,6 @@ def _check(which: dict[str, Any]) -> None:
 
 def _ask(client: Client, output: str, verb: str, which: dict[str, Any], done: str) -> None:
     value = client.call("POST", f"/api/v1/events/{verb}", given(which), timeout_s=LIMIT_S)
+    if held := value.get("held"):
+        done += f"; {held} still held for the next action, see raftmft event list --held"
     say(output, value, f"{counted(value['events'], 'event')} {done}")

@@ -296,6 +296,7 @@ class Domains:
         self.block_events = rules.block_events
         self.backlog = rules.backlog
         self.following = rules.following
+        self.holds = rules.holds
         self.waits = rules.waits
         self.triggers = rules.triggers
         self.inspection = inspection.verdicts

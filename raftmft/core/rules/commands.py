@@ -168,8 +168,9 @@ class EventsHold(Command):
 
 @command(1252, RELEASE_0_7)
 class EventsConfirm(Command):
-    """Records an administrator's word that a lost cluster has made the deliveries of these events, which `resume` has
-    held. They continue with their actions on the cluster's own files. Value: {"events": int}.
+    """Records an administrator's word that the next delivery of these held events has been made.
+
+    Value: {"events": the number of those that go on, "held": that of those whose next delivery needs a decision too}.
     """
 
     events: tuple[int, ...]

@@ -13,11 +13,7 @@ NO_STEP = 1 << 30
 HELD, UNKNOWN = HOLDS = ("held", "unknown")
 """Why a failed event awaits a decision (holds.py): it may be unwanted, or it may have delivered its file."""
 ASK_RECEIVER = "ask the receiver, and retry the event, with --delivered if it has the file"
-RESTORED = (
-    "the outcome is unknown, because the cluster was restored from a backup in which this event was not done; "
-    f"{ASK_RECEIVER}"
-)
-"""The error of an event that `resume` has held. Both are part of the stored format, and cannot be reworded."""
+"""Ends the error of a held event that `--delivered` can settle. It is stored, and cannot be reworded."""
 
 
 class StepRecord(NamedTuple):
@@ -123,11 +119,11 @@ class Event(NamedTuple):
     @property
     def is_set_aside(self) -> bool:
         """Whether it is held because of a change or a restore, and not because of what its last attempt has found."""
-        return self.hold == HELD or self.is_restored
+        return self.hold == HELD or self.asks_receiver
 
     @property
-    def is_restored(self) -> bool:
-        """Whether it is held because the record of a delivery may be missing, as after `resume`."""
+    def asks_receiver(self) -> bool:
+        """Whether it is held because a receiver may have its file without a record of that, as after `resume`."""
         return bool(self.hold) and self.error.endswith(ASK_RECEIVER)
 
     @property

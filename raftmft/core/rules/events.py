@@ -113,7 +113,8 @@ class Events:
         self.screen: Callable[[StoredRule, Facts, int], Facts | None] = lambda rule, facts, file: facts
         self.on_queued: Callable[[int], None] = lambda number: None
         self.replace_retry: Callable[[Event], bool] = lambda event: False
-        """These three serve corrections/, from feature level 16."""
+        self.on_version: Callable[[Event, int], None] = lambda event, version: None
+        """These four serve corrections/, from feature level 16."""
         self.destinations = DestinationStore(state, settings, registry.spec_of, self._link_actions)
         self.files = FileLists(state, settings, registry)
         self.states = StateRecords(settings, registry, audit)
@@ -573,6 +574,8 @@ class Events:
             columns |= {"records": after.records, "files_done": after.files_done}
         if state == DONE and self._settings.level >= RELEASE_0_7:
             columns |= {"error": "", "size": 0, "depth": 0, "ids": b""}
+        if rule.version != event.version:
+            self.on_version(event, rule.version)
         self.states.changed(after, state)
         self.end_turn(event, state, version=rule.version, step=after.step, **columns)
 

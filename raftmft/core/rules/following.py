@@ -13,16 +13,21 @@ from typing import Any
 from raftmft.core.command import Handlers
 from raftmft.core.rules import retries
 from raftmft.core.rules.commands import EventsFollow
-from raftmft.core.rules.event import ALL_FILES, HELD, UNKNOWN, Event, StepRecord
+from raftmft.core.rules.destinations.names import label_of
+from raftmft.core.rules.destinations.store import target_of_action
+from raftmft.core.rules.event import ALL_FILES, ASK_RECEIVER, HELD, UNKNOWN, Event, StepRecord
 from raftmft.core.rules.events import MAX_RETRIED, WAITING, Events
 from raftmft.core.rules.file_lists import Spec
 from raftmft.core.rules.holds import DECIDE, EventHolds
 from raftmft.core.rules.markers import SOURCE
-from raftmft.core.rules.registry import RuleRegistry, StoredRule, beside
+from raftmft.core.rules.registry import SELECTION, SIZES, RuleRegistry, StoredRule, beside
 from raftmft.core.rules.store import MAX_PARTS, NOTIFICATIONS, kind_of, part_version
 from raftmft.core.rules.tables import AWAITING
 from raftmft.core.state import State
 
+MAX_COMPARED = 1000
+"""A batch with more files is held after any change of its rule's conditions."""
+_CONDITIONS = ("on", "users", "groups", "folders", "networks", "protocols", *SELECTION, *SIZES)
 _CHANGED = "its rule was changed"
 
 
@@ -80,17 +85,22 @@ class Following:
         return rule
 
     def _unmet(self, event: Event, rule: StoredRule) -> str:
-        """Returns a condition that the event's operation has met, and no longer does. A batch has its first file."""
-        if event.version < 0:
-            return ""
+        """Returns a condition that the event's operation, or a file of its batch, has met and no longer does."""
         former = rule._replace(spec=self._registry.spec_of(event.version))
+        changed = [name for name in _CONDITIONS if former.spec.get(name) != rule.spec.get(name)]
+        if event.version < 0 or not changed:
+            return ""
         if event.facts["event"] in former.spec["on"] and event.facts["event"] not in rule.spec["on"]:
             return "on"
-        facts = (self._events.files.first(event, 0) or event).facts
-        if (source := str(facts.get(SOURCE, facts["file"]))) != facts["file"]:  # an earlier step has moved it
-            located = self._registry.facts(file=source)
-            facts = facts | beside(located, source.rpartition("/")[2]) | {"folder": located["folder"]}
-        return "" if self._registry.unmet(former, facts) else self._registry.unmet(rule, facts)
+        files = self._events.files.page(event, 0, 0, MAX_COMPARED + 1)
+        for file in files or [event]:
+            facts = file.facts
+            if (source := str(facts.get(SOURCE, facts["file"]))) != facts["file"]:  # an earlier step has moved it
+                located = self._registry.facts(file=source)
+                facts = facts | beside(located, source.rpartition("/")[2]) | {"folder": located["folder"]}
+            if (unmet := self._registry.unmet(rule, facts)) and not self._registry.unmet(former, facts):
+                return unmet
+        return changed[0] if len(files) > MAX_COMPARED else ""
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _follow_all(self, command: EventsFollow) -> dict[str, Any]:
@@ -105,54 +115,66 @@ class Following:
     def _follow(self, event: Event, rule: StoredRule) -> None:
         old = self._registry.spec_of(event.version)
         before = retries.records_now(event, old)
-        after = self._events.after_retry(event, rule)
-        records = _with_replacements_finished(before, old, after.step_records, rule.spec)
         is_step_kept = before[event.step].work in {record.work for record in retries.blank_records(rule.spec)}
         if not is_step_kept and self._holds.may_have_arrived(event):
             advice = "ask the partner, and retry the event, with --delivered if it has the file"
             self._holds.hold(event, UNKNOWN, f"{_CHANGED} while the outcome of a push was unknown; {advice}")
         elif unmet := self._unmet(event, rule):
-            self._holds.hold(event, HELD, f"{_CHANGED}, and it no longer meets the condition '{unmet}'; {DECIDE}")
-        elif records is None:
-            self._holds.hold(event, HELD, f"{_CHANGED}, and a new action may repeat a finished one; {DECIDE}")
-        elif _only_deletes(after.step, records, rule.spec) and not _only_deletes(event.step, before, old):
+            self._holds.hold(event, HELD, f"a change of its rule's condition '{unmet}' has excluded it; {DECIDE}")
+        elif _only_deletes(rule.spec) and not _only_deletes(old):
             self._holds.hold(event, HELD, f"{_CHANGED}, and would now only delete the file; retry or drop the event")
         else:
-            after = after._replace(records=json.dumps(records))
-            is_same_action = rule.spec["actions"][after.step :][:1] == [old["actions"][event.step]]
-            fresh_start = {} if is_same_action else {"attempts": 0, "due_ms": 0, "error": ""}
-            self._events.restart(event, rule, after, **fresh_start)
+            self._restart(event, rule, before)
+
+    def _restart(self, event: Event, rule: StoredRule, before: list[StepRecord]) -> None:
+        old = self._registry.spec_of(event.version)
+        after = self._events.after_retry(event, rule)
+        records = after.step_records
+        finished, is_clear = _replacements(before, old, records, rule.spec)
+        for step in finished:
+            records[step] = records[step]._replace(files=ALL_FILES)
+        is_same_action = rule.spec["actions"][after.step :][:1] == [old["actions"][event.step]]
+        fresh_start = {} if is_same_action else {"attempts": 0, "due_ms": 0, "error": ""}
+        self._events.restart(event, rule, after._replace(records=json.dumps(records)), **fresh_start)
+        if not is_clear and (moved := self._events.get(event.id)) and moved.state == WAITING:
+            self._holds.hold(moved, HELD, f"{_CHANGED}, and a new action may repeat a finished one; {ASK_RECEIVER}")
 
 
-def _with_replacements_finished(
-    before: list[StepRecord], old: Spec, records: list[StepRecord], new: Spec
-) -> list[StepRecord] | None:
+def _replacements(before: list[StepRecord], old: Spec, records: list[StepRecord], new: Spec) -> tuple[list[int], bool]:
     """Pairs the actions that a change has added with those of their kind that it has removed, in their order.
 
-    Returns the records in which the partners of finished actions are finished, or None if the pairs are ambiguous.
+    Returns the new steps that count as finished, and whether that is clear for all. It is not if the pairs are
+    ambiguous, or if a finished push has got another server, which may be the right partner or the same one.
     """
-    records = list(records)
+    finished = []
+    is_clear = True
     known = {record.work for record in before}
     kept = {record.work for record in records[: len(new["actions"])]}
     for kind in sorted(set(map(kind_of, new["actions"]))):
-        removed = [before[step] for step in _steps_of(kind, old) if before[step].work not in kept]
+        removed = [step for step in _steps_of(kind, old) if before[step].work not in kept]
         added = [step for step in _steps_of(kind, new) if records[step].work not in known]
-        if not added or all(record.files != ALL_FILES for record in removed):
+        if not added or all(before[step].files != ALL_FILES for step in removed):
             continue
         if len(added) != len(removed):
-            return None
-        for record, step in zip(removed, added, strict=True):
-            if record.files == ALL_FILES:
-                records[step] = records[step]._replace(files=ALL_FILES)
-    return records
+            is_clear = False
+            continue
+        for former, step in zip(removed, added, strict=True):
+            if before[former].files != ALL_FILES:
+                continue
+            if kind == "push" and _server(old["actions"][former]) != _server(new["actions"][step]):
+                is_clear = False
+            else:
+                finished.append(step)
+    return finished, is_clear
+
+
+def _server(action: Spec) -> str:
+    return label_of(target_of_action(action).name)
 
 
 def _steps_of(kind: str, spec: Spec) -> list[int]:
     return [step for step, action in enumerate(spec["actions"]) if kind_of(action) == kind]
 
 
-def _only_deletes(first: int, records: list[StepRecord], spec: Spec) -> bool:
-    """Returns whether the unfinished steps delete the file, and do nothing else with it."""
-    steps = range(first, len(spec["actions"]))
-    kinds = {kind_of(spec["actions"][step]) for step in steps if records[step].files != ALL_FILES}
-    return kinds.difference(NOTIFICATIONS) == {"delete"}
+def _only_deletes(spec: Spec) -> bool:
+    return set(map(kind_of, spec["actions"])).difference(NOTIFICATIONS) == {"delete"}

@@ -10,22 +10,31 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from raftmft.core.audit.kinds import HAS_CONFIRMED
 from raftmft.core.command import Handlers
 from raftmft.core.rules import retries
 from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventRetry, EventsConfirm, EventsHold
-from raftmft.core.rules.event import HELD, Event
-from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, HELD_MS, MAX_RETRIED, WAITING, Events
-from raftmft.core.rules.file_lists import DEFERRED_HOLD
-from raftmft.core.rules.registry import RuleRegistry, origin_of
+from raftmft.core.rules.destinations.names import label_of
+from raftmft.core.rules.destinations.store import target_of_action
+from raftmft.core.rules.event import ALL_FILES, ASK_RECEIVER, HELD, UNKNOWN, Event
+from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, HELD_MS, MAX_RETRIED, Events
+from raftmft.core.rules.file_lists import DEFERRED_HOLD, MARKER
+from raftmft.core.rules.registry import RuleRegistry, arrival_of, origin_of
+from raftmft.core.rules.store import kind_of
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.text.display import clipped
 
 DECIDE = "retry the event to deliver it anyway, or drop it"
+DOUBT = "doubt"
+"""The fact of a file that may have been delivered, with the reason."""
+RESTORED_MS = "restored_ms"
+RESTORED_INDEX = "restored_index"
+"""The settings with the time of the last restore of the cluster, and the Raft index of its backup."""
+MAX_LABEL_CHARS = 100
 _CHANGES = ("upload", "rename", "delete", "mkdir")
 """The triggers whose operations a restore undoes."""
 
@@ -70,17 +79,42 @@ def changed_since(db: sqlite3.Connection, location: str, since_ms: int) -> list[
     return sorted(found, reverse=True)
 
 
+def of_copies(db: sqlite3.Connection, files: Mapping[str, int]) -> list[tuple[int, str]]:
+    """Returns (event, rule) for the unfinished events of the copies that rules have made of some files, newest first.
+
+    `files` has each location's inode, whose ID is older than all its uploads. Call this in a thread.
+    """
+    rows = db.execute(
+        "SELECT id, rule, facts FROM events WHERE state IN ('waiting', 'failed') AND "
+        "json_type(facts, '$.chain') IS NOT NULL ORDER BY id DESC"
+    )
+    events = ((number, rule, json.loads(text)) for number, rule, text in rows)
+    return [(number, rule) for number, rule, facts in events if 0 < files.get(origin_of(facts), 0) <= arrival_of(facts)]
+
+
 class EventHolds:
     """Applies EventsHold and EventsConfirm."""
 
-    def __init__(self, state: State, registry: RuleRegistry, events: Events, attempts: EventAttempts) -> None:
+    def __init__(
+        self, state: State, settings: ClusterSettings, registry: RuleRegistry, events: Events, attempts: EventAttempts
+    ) -> None:
         self._state = state
+        self._settings = settings
         self._registry = registry
         self._events = events
         self._attempts = attempts
         self.may_have_arrived: Callable[[Event], bool] = lambda event: False
         """Returns whether an attempt at the current step has sent its file, and got no answer."""
         self.handlers: Handlers = {EventsHold: self._hold_all, EventsConfirm: self._confirm}
+
+    def has_new_files(self, event: Event) -> bool:
+        """Returns whether a batch whose outcome is unknown also has files that cannot have been delivered."""
+        rows = self._state.db.execute(
+            f"SELECT 1 FROM event_files WHERE event = ? AND step = 0 AND json_type(facts, '$.{DOUBT}') IS NULL AND "
+            f"json_type(facts, '$.{MARKER}') IS NULL AND json_extract(facts, '$.time') > ? LIMIT 1",
+            (event.id, self._settings.get(RESTORED_MS, 0)),
+        )
+        return event.hold == UNKNOWN and rows.fetchone() is not None
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def hold(self, event: Event, kind: str, reason: str) -> None:
@@ -92,10 +126,20 @@ class EventHolds:
             self._events.restate(event, event.facts | {DEFERRED_HOLD: [kind, reason]})
             return
         self._attempts.on_report(event, False)
-        if kind == HELD and self.may_have_arrived(event):
+        spec = self._registry.spec_of(event.version)
+        if reason.endswith(ASK_RECEIVER) and (step := retries.next_delivery(event, spec)) is not None:
+            action = spec["actions"][step]
+            label = clipped(label_of(target_of_action(action).name), MAX_LABEL_CHARS) or kind_of(action)
+            reason = f"{reason.removesuffix(ASK_RECEIVER)}for action {step + 1} ({label}), {ASK_RECEIVER}"
+        elif kind == HELD and self.may_have_arrived(event):
             reason += "; it may have arrived before, so ask the partner"
         self._events.states.changed(event, kind, reason)
         self._events.end_turn(event, FAILED, hold=kind, error=clipped(reason, 500), due_ms=self._state.stamp_ms)
+
+    def pass_on(self, old: Event, new: Event) -> None:
+        """Follows a batch that takes over the files of another one."""
+        if DEFERRED_HOLD in old.facts:
+            self.hold(new, *old.facts[DEFERRED_HOLD])
 
     def started(self, batch: Event) -> None:
         """Follows the start of a batch."""
@@ -123,13 +167,24 @@ class EventHolds:
         return {}
 
     def _confirm(self, command: EventsConfirm) -> dict[str, Any]:
+        """A lost cluster has run the steps in order, so each answer settles one, and the next needs its own."""
         count = 0
+        held = 0
         for event in map(self._events.get, command.events[:MAX_RETRIED]):
-            if event is None or not event.is_restored:
+            if event is None or not event.asks_receiver or self.has_new_files(event):
                 continue
-            records = retries.with_outside_steps_finished(event, self._registry.spec_of(event.version))
-            self._state.db.execute("UPDATE events SET records = ? WHERE id = ?", (json.dumps(records), event.id))
-            self._events.states.changed(event, WAITING, command.actor + HAS_CONFIRMED)
-            self._events.retry(EventRetry((event.id,), actor=command.actor))
-            count += 1
-        return {"events": count}
+            spec = self._registry.spec_of(event.version)
+            confirmed = event
+            if (step := retries.next_delivery(event, spec)) is not None:
+                records = retries.records_now(event, spec)
+                records[step] = records[step]._replace(files=ALL_FILES, progress="")
+                confirmed = event._replace(records=json.dumps(records))
+                self._state.db.execute("UPDATE events SET records = ? WHERE id = ?", (confirmed.records, event.id))
+                self._events.states.confirmed(event, spec["actions"][step], command.actor)
+            if event.hold == UNKNOWN and retries.next_delivery(confirmed, spec) is not None:
+                self.hold(confirmed, UNKNOWN, f"{event.error.partition(';')[0]}; {ASK_RECEIVER}")
+                held += 1
+            else:
+                self._events.retry(EventRetry((event.id,), actor=command.actor))
+                count += 1
+        return {"events": count, "held": held}

@@ -77,13 +77,18 @@ def records_now(event: Event, spec: Spec) -> list[StepRecord]:
     return records
 
 
-def with_outside_steps_finished(event: Event, spec: Spec) -> list[StepRecord]:
-    """Like `records_now`, but as if the actions that send something out of the cluster had all been performed."""
-    records = records_now(event, spec)
-    for step, action in enumerate(spec["actions"]):
-        if kind_of(action) in ("push", "command", *NOTIFICATIONS) and not has_result(action):
-            records[step] = records[step]._replace(files=ALL_FILES, progress="")
-    return records
+def next_delivery(event: Event, spec: Spec) -> int | None:
+    """Returns the first unfinished step that gives the file or a notification to a receiver, if there is one.
+
+    A file in the cluster counts only if the rule has no push, because it is otherwise a copy for the sender's side.
+    """
+    has_push = "push" in map(kind_of, spec["actions"])
+    for step, (action, record) in enumerate(zip(spec["actions"], records_now(event, spec), strict=False)):
+        leaves = kind_of(action) in ("push", "command", *NOTIFICATIONS) and not has_result(action)
+        publishes = not has_push and "to" in options_of(action["line"])
+        if record.files != ALL_FILES and (leaves or publishes):
+            return step
+    return None
 
 
 def carried_over(event: Event, old: Spec, new: Spec, void: Collection[int]) -> list[StepRecord]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from raftmft.core.audit.kinds import ACTION, SUCCEEDED, ActionResult, EventChange
+from raftmft.core.audit.kinds import ACTION, HAS_CONFIRMED, SUCCEEDED, ActionResult, EventChange
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_7
 from raftmft.core.rules.destinations.names import CONNECTION
@@ -46,6 +46,12 @@ class StateRecords:
         remaining = (action for step, action in enumerate(actions) if step >= event.step and step not in finished)
         change = EventChange(event.id, event.facts["index"], state, _connections(remaining))
         self._write(event.rule, event.facts, change, reason)
+
+    def confirmed(self, event: Event, action: Any, actor: str) -> None:
+        """Records an administrator's word that an action's receiver has the file."""
+        if event.version > 0 and (event.file or BATCH in event.facts):
+            change = EventChange(event.id, event.facts["index"], event.hold, _connections([action]))
+            self._write(event.rule, event.facts, change, actor + HAS_CONFIRMED)
 
     def _write(self, rule: str, facts: Facts, change: EventChange, reason: str) -> None:
         outcome = ActionResult(SUCCEEDED, clipped(reason, MAX_REASON_CHARS)).text

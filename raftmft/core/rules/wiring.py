@@ -30,7 +30,7 @@ class RulesDomain:
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
         self.attempts = EventAttempts(settings, self.registry, self.events, audit)
-        self.holds = EventHolds(state, self.registry, self.events, self.attempts)
+        self.holds = EventHolds(state, settings, self.registry, self.events, self.attempts)
         self.following = Following(state, self.registry, self.events, self.holds)
         self.waits = Waits(state, self.registry, self.events, self.attempts, self.holds)
         self.failures = Failures(state, settings, self.registry, self.events)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from functools import partial
@@ -130,7 +131,7 @@ class EventsApi:
                 f"{events}/retry",
                 "Retry events immediately, using the current version of their rule",
                 partial(self._retry, False),
-                {"events": int},
+                {"events": int, "held?": int},
                 OPERATOR,
                 body=(*_WHICH, Field("delivered", "flag", "the delivery whose outcome is unknown has arrived")),
             ),
@@ -248,19 +249,27 @@ class EventsApi:
         return impact.document()
 
     async def _confirm_all(self, which: dict[str, Any], actor: str) -> Any:
-        restored = sorted([event.id async for page in self._pages(which) for event in page if event.is_restored])
-        if not restored:
-            raise BadRequest(
-                "with a rule, delivered applies only to held events whose delivery is not on record; give an id"
-            )
-        count = 0
-        for ids in batched(restored, MAX_RETRIED, strict=False):
-            count += (await self._epoch.value(EventsConfirm(ids, actor)))["events"]
-        return {"events": count}
+        asking = [event async for page in self._pages(which) for event in page if event.asks_receiver]
+        if not asking:
+            raise BadRequest("with a rule, delivered applies only to held events that ask for it; give an id")
+        return await self._confirm_held(sorted(asking), actor)
+
+    async def _confirm_held(self, events: list[Event], actor: str) -> Any:
+        async for event in Walk().over(events, QUERY_COST):
+            if self._machine.holds.has_new_files(event):
+                raise Rejected(
+                    Code.CONFLICT,
+                    f"batch {event.id} also has files that the receiver cannot have; retry it to send all, or drop it, "
+                    "remove the files that have arrived, and give the others to raftmft rule run",
+                )
+        total = Counter[str]()
+        for ids in batched((event.id for event in events), MAX_RETRIED, strict=False):
+            total.update(await self._epoch.value(EventsConfirm(ids, actor)))
+        return dict(total)
 
     async def _confirm(self, event: Event, actor: str) -> Any:
-        if event.is_restored:
-            return await self._epoch.value(EventsConfirm((event.id,), actor))
+        if event.asks_receiver:
+            return await self._confirm_held([event], actor)
         for message in self._machine.as2.messages.of_event(event.id):
             if message.outcome == UNKNOWN and message.state not in DELIVERED:
                 raise Rejected(Code.CONFLICT, f"run raftmft as2 message settle {message.id} arrived, and then retry")

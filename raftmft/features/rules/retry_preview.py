@@ -11,7 +11,7 @@ from raftmft.core.rules.events import FAILED, Event
 from raftmft.core.rules.file_lists import BATCH, options_of
 from raftmft.core.rules.store import NOTIFICATIONS, StoredRule, kind_of
 from raftmft.node.config.impact import Impact, some_of
-from raftmft.outbound.push_link import ASK_PARTNER
+from raftmft.outbound.push_link import ASK_PARTNER, UNKNOWN_OUTCOME
 from raftmft.text.display import clipped, counted
 
 _DELIVERIES = {"push", "copy", "command", *NOTIFICATIONS}
@@ -27,7 +27,8 @@ _AS2_RETRIES = {
 def needs_decision(machine: Machine, event: Event) -> bool:
     """Returns whether a failed push may have delivered its file, and another attempt could not find that out."""
     is_reported = event.state == FAILED and ASK_PARTNER in event.error  # the record may be of another step
-    return is_reported and bool(machine.deliveries.unconfirmed(event.id))
+    is_held = bool(event.hold) and UNKNOWN_OUTCOME in event.error  # a newer delivery may have replaced the record
+    return is_reported and (is_held or bool(machine.deliveries.unconfirmed(event.id)))
 
 
 class RetryPreview:
@@ -96,7 +97,7 @@ class RetryPreview:
             self._lines.setdefault((-1, "Delivers the earlier upload, not the later one, of"), []).append(name)
         if event.hold == HELD:
             self._warn(f"This releases what was held because {event.error.partition(';')[0]}:", name)
-        if event.is_restored or needs_decision(machine, event):
+        if event.asks_receiver or needs_decision(machine, event):
             self._warn("The partner may already have the file. If so, use --delivered instead for", name)
 
     def impact(self) -> Impact:

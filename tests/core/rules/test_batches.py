@@ -5,7 +5,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.outcome import Code
-from raftmft.core.rules.event import RESTORED
+from raftmft.core.pause import RESTORED
 from raftmft.features.rules import batches
 from raftmft.features.rules.previews import event_drop
 from raftmft.node.config.view import ConfigView
@@ -251,7 +251,9 @@ def test_a_batch_uses_the_changed_rule_and_reports_files_missed_while_it_was_dis
     send(r, "b")
     (version,) = r.rule(**MARKED).passed
     send(r, "d/x.done x.done")
-    assert "b arrived while" in look(r)[0] and r.machine.events.get(2).version == version
+    assert "b arrived while" in look(r)[0]
+    r.ok(c.EventsFollow(r.machine.events.get(2).member, (2,)))
+    assert r.machine.events.get(2).version == version
     assert r.refused(c.RuleSet("r", "", version)) == Code.CONFLICT
 
 
@@ -372,11 +374,11 @@ def test_a_restored_batch_keeps_later_files_and_its_marker_needs_a_decision(r, d
     send(r, "x.done")
     assert look(r) == [
         "a b x.done: the batch is incomplete: it was restored, and may lack files that arrived after the backup",
-        *[f"old x.done: {RESTORED.partition(';')[0]}"] * (not drops),
+        *[f"old x.done: {RESTORED}"] * (not drops),
     ]
     assert "(20 B)" in str(event_drop(ConfigView(r.machine._db), 1, None, False).document())
     r.ok(c.BatchClose(1))
-    assert look(r)[0] == f"a b x.done: {RESTORED.partition(';')[0]}"
+    assert look(r)[0] == f"a b x.done: {RESTORED}"
     r.ok(c.EventRetry((1,)))
     assert look(r)[0] == "a b x.done"
 

@@ -305,7 +305,7 @@ def test_a_restored_job_holds_the_files_that_the_lost_cluster_may_have_taken(sit
     site.take(remote("wrong-clock", mtime=now_s + 3600))
     site.take(remote("new", mtime=now_s))
     assert site.states() == ["unknown", "unknown", "unknown", "waiting"]
-    assert site.ok(c.EventsConfirm((1,), "root")) == {"events": 1}
+    assert site.ok(c.EventsConfirm((1,), "root")) == {"events": 1, "held": 0}
     site.end()
     site.connect()
     site.take(remote("later", mtime=now_s - 3600))

@@ -25,6 +25,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 RETRY = "/api/v1/events/retry"
 BANK, WRONG, RIGHT = (f"{PUSH} to={name}/" for name in ("bank", "wrong", "right"))
+OTHER_SERVER = BANK.replace("bank.invalid", "other.invalid")
 CLOSING = json.dumps(["scope", asdict(PushProgress(PushStage.CLOSING))])
 
 
@@ -126,6 +127,7 @@ async def test_a_finished_delivery_in_the_cluster_is_not_made_again_to_its_new_t
         ((WRONG,), (), {"on": ["download"]}, "condition 'on'"),
         ((WRONG, "delete"), ("delete",), {}, "only delete"),
         ((BANK, WRONG), (RIGHT,), {}, "may repeat a finished one"),
+        ((BANK, WRONG, "delete"), (OTHER_SERVER, WRONG, "delete"), {}, "for action 1 (SFTP server us@other.invalid)"),
     ],
 )
 async def test_an_event_is_held_if_the_change_leaves_its_delivery_in_doubt(node, before, after, fields, reason):
@@ -134,6 +136,36 @@ async def test_an_event_is_held_if_the_change_leaves_its_delivery_in_doubt(node,
     assert await node.settle() == "held"
     (event,) = node.machine.events.page()  # no failure action has begun
     assert reason in event.error
+
+
+async def test_removing_a_mistaken_action_after_the_delivery_lets_the_event_finish(node):
+    await node.stall(BANK, WRONG, "delete")
+    await node.change(BANK, "delete")
+    assert await node.settle() == "done"
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+async def test_a_batch_is_held_if_the_rule_no_longer_selects_one_of_its_files(node, is_open):
+    await node.rule(BANK, batch_marker="*.done")
+    node.upload(b"a.xml", b"data")
+    node.upload(b"salaries.csv", b"secret")
+    if not is_open:
+        await node.close_batch()
+    await node.change(names="*.xml")
+    if is_open:
+        await node.close_batch()
+    assert await node.settle() == "held"
+
+
+async def test_the_records_of_deliveries_name_the_destination_that_the_event_has_followed_to(node):
+    await node.stall(WRONG)
+    version = node.machine.events.get(1).file_version
+    await node.change(RIGHT)
+    assert await node.settle() == "done"
+    await node.rule(WRONG, name="former")
+    await node.rule(RIGHT, name="same")
+    verdicts = [node.machine.repeats.check(node.machine.rules.all[name], version) for name in ("former", "same")]
+    assert verdicts == ["", "it was already delivered"]
 
 
 async def test_a_moved_file_still_meets_the_conditions_that_it_met_when_it_arrived(node):
@@ -222,6 +254,25 @@ async def test_a_removal_holds_a_batch_that_has_started(node):
     assert await node.settle() == "held"
 
 
+async def test_a_repeated_marker_does_not_overtake_its_held_batch(node):
+    await node.rule(BANK, batch_marker="*.done")
+    node.upload(b"a", b"data")
+    await node.close_batch()
+    node.remove("a")
+    await node.close_batch()
+    assert await node.settle(2) == "held"
+
+
+async def test_the_events_of_a_file_s_copies_are_found_by_its_location(node):
+    await node.rule("copy to=b", names="a")
+    await node.rule(WRONG, name="chained", names="b")
+    node.upload(b"a", b"data")
+    inode = node.machine.events.get(1).file
+    await node.attempt()
+    assert holds.of_copies(node.machine._db, {"/ann/a": inode}) == [(2, "chained")]
+    assert holds.of_copies(node.machine._db, {"/ann/a": node.machine.applied + 1}) == []
+
+
 async def test_restoring_a_version_holds_the_events_of_the_content_that_it_replaces(node):
     node.ok(c.RetentionSet("/ann", versions=3))
     node.upload(b"a", b"good")
@@ -274,3 +325,39 @@ async def test_after_a_cluster_restore_an_administrator_decides_what_is_sent(nod
     assert await node.settle() == "done"
     assert node.sent == sent
     assert "sent/a" in node.files()
+
+
+@pytest.mark.parametrize(("second", "sent"), [({}, ["wrong/a"]), ({"delivered": True}, [])])
+async def test_after_a_cluster_restore_each_receiver_needs_its_own_answer(node, second, sent):
+    node.down = {"bank"}
+    await node.stall(BANK, WRONG, "delete")
+    node.down = set()
+    node.restore_cluster()
+    assert "for action 1 " in node.machine.events.get(1).error
+    assert await node.events.do("POST", RETRY, {"id": 1, "delivered": True}) == {"events": 0, "held": 1}
+    assert "for action 2 " in node.machine.events.get(1).error
+    await node.events.do("POST", RETRY, {"id": 1, **second})
+    assert await node.settle() == "done"
+    assert node.sent == sent
+
+
+async def test_a_restored_batch_with_newer_files_cannot_be_confirmed_as_a_whole(node):
+    await node.rule(BANK, "delete", batch_marker="*.done")
+    node.upload(b"old", b"data")
+    node.restore_cluster()
+    node.now_ms += 1000
+    node.upload(b"new", b"more")
+    await node.close_batch()
+    node.ok(c.BatchClose(1))
+    await BatchScheduler(node.machine, node).look(node.now_ms)
+    status, error = await node.events.refused("POST", RETRY, {"id": 1, "delivered": True})
+    assert status == 409
+    assert "also has files that the receiver cannot have" in error
+
+
+async def test_a_file_of_the_backup_may_have_been_delivered_without_an_event_in_it(node):
+    node.upload(b"a", b"data")
+    version = node.machine.applied
+    await node.rule(BANK)
+    node.restore_cluster()
+    assert "before a restore" in node.machine.repeats.check(node.machine.rules.all["r"], version)

@@ -46,8 +46,6 @@ def commands_for(error: str, *, has_arrived: bool, is_complete: bool, is_repeate
         return (f"{settle[0]} {'arrived' if has_arrived else 'missing'}", RETRY)
     if "with --delivered if it has the file" in error:
         return (f"{RETRY} --delivered" if has_arrived else RETRY,)
-    if "would now only delete the file" in error:
-        return (RETRY,) if has_arrived else ()
     if re.search("the partner refused|event retry|retry the event", error):
         return (RETRY,)
     return ()

@@ -30,8 +30,10 @@ from raftmft.core.rules.batches.store import (
     BatchStore,
 )
 from raftmft.core.rules.commands import BatchClose, BatchesDue, BatchesLack, BatchesStart, EventRetry
+from raftmft.core.rules.event import HELD
 from raftmft.core.rules.events import FAILED, HELD_MS, WAITING, Event, Events
 from raftmft.core.rules.file_lists import SENDERS, awaits_marker, has_other_senders, relative_path
+from raftmft.core.rules.holds import DECIDE, EventHolds
 from raftmft.core.rules.marker_check import MarkerCheck, Readiness, first_lost
 from raftmft.core.rules.markers import SOURCE, is_named_after
 from raftmft.core.rules.registry import Facts, RuleRegistry, arrival_of
@@ -81,6 +83,7 @@ class Starter:
         store: BatchStore,
         collector: Collector,
         check: MarkerCheck,
+        holds: EventHolds,
     ) -> None:
         self._state = context.state
         self._audit = context.audit
@@ -93,7 +96,7 @@ class Starter:
         self.check = check
         self._trees = collector.trees
         self.is_unconfirmed: Callable[[Event], bool] = lambda event: False
-        self.on_start: Callable[[Event], None] = lambda event: None
+        self._holds = holds
         self.handlers: Handlers = {
             BatchesDue: self._close_due,
             BatchesStart: self._start_all,
@@ -342,7 +345,7 @@ class Starter:
             if not lost and self._neighbor(batch, IN_LINE, "state = 'started'"):
                 self._note(batch, {COMPARED: self._stall(batch)})
             else:
-                self._start(batch, event, lost)
+                self._start(batch, store.event_of(batch) if self._events.follow_rules else event, lost)
             for old in map(store.event_of, repaired):  # last, so that no other batch gets between them
                 self._events.before_retry(old, EventRetry((old.id,), drop=True))  # cancels its failure actions
                 self._events.delete(old)
@@ -372,12 +375,13 @@ class Starter:
             self._events.delete(event)
         else:
             rule = self._registry.all[batch.rule]
-            if event.records and is_batched(rule.spec):
+            takes_current_rule = is_batched(rule.spec) and not self._events.follow_rules  # see following.py
+            if event.records and takes_current_rule:
                 records = self._events.after_retry(event, rule).records
                 store.rows("UPDATE events SET records = ? WHERE id = ?", records, event.id)
-            store.start(batch, rule.version if is_batched(rule.spec) else event.version)
+            store.start(batch, rule.version if takes_current_rule else event.version)
             self._events.on_queued(event.id)
-            self.on_start(store.event_of(batch))
+            self._holds.started(store.event_of(batch))
 
     def _repairable(self, batch: Batch) -> list[Batch]:
         """Returns the failed and stuck batches before a new one, newest first."""
@@ -395,7 +399,13 @@ class Starter:
             bool(self._stall(batch)),
             MAX_FAILED if self._registry.all[batch.rule].spec.get("batch_marker") else 0,
         )
-        found = [old for old in map(Batch._make, rows) if not store.event_of(old).is_set_aside]
+        found = []
+        for old in map(Batch._make, rows):
+            if not store.event_of(old).is_set_aside:
+                found.append(old)
+            elif not batch.files:
+                reason = f"its marker may announce the files of the held batch {old.event}; {DECIDE}"
+                self._holds.hold(store.event_of(batch), HELD, reason)
         repeated = [old for old in found if not batch.files and store.event_of(old).facts["name"] == facts["name"]]
         return repeated or found
 
@@ -423,6 +433,7 @@ class Starter:
             is_partial = old.standing != SET_ASIDE
             if not doubt:
                 self._merge(batch, old, repair)
+                self._holds.pass_on(event, store.event_of(batch))
                 repaired.append(old)
                 lost |= {name: gaps[name] for name in sorted(gaps.keys() - filled)}
                 if any(record.files for record in store.event_of(batch).step_records):  # they count from its first file
@@ -435,7 +446,9 @@ class Starter:
                 store.update(old, state=CLOSED)
                 store.add_gap(old, b"", reason=(reason := f"batch {batch.event} has replaced its files"))
                 error = f"{reason}; {DROP_OR_CLOSE} {old.event}"
-                if DOUBTFUL not in event.facts:
+                if event.hold:  # it is asked again once the batch is closed
+                    self._holds.hold(store.event_of(old), event.hold, event.error)
+                elif DOUBTFUL not in event.facts:
                     error += f"; {event.error}"
                 store.rows("UPDATE events SET error = ? WHERE id = ?", clipped(error, 500), old.event)
             else:

@@ -21,11 +21,12 @@ def wire_batches(context: Context, fs: FsDomain, rules: RulesDomain, inspection:
     missing = MissingFiles(context.state, fs.namespace, rules.registry)
     check = MarkerCheck(context.state, fs.namespace, rules.registry, events, missing)
     collector = Collector(context.state, fs.namespace, rules.registry, events, rules.triggers.uploads, store, missing)
-    starter = Starter(context, fs.namespace, rules.registry, events, rules.attempts, store, collector, check)
+    starter = Starter(
+        context, fs.namespace, rules.registry, events, rules.attempts, store, collector, check, rules.holds
+    )
     events.collect = collector.add
     events.on_delay = collector.delayed
     events.on_end = starter.ended
-    starter.on_start = rules.holds.started
     events.on_state = starter.changed
     inspection.on_lost = collector.refused
     inspection.on_renamed = collector.renamed

@@ -22,6 +22,7 @@ from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.event import ASK_RECEIVER, UNKNOWN
 from raftmft.core.rules.events import FAILED, Event
 from raftmft.core.rules.file_lists import work_of
+from raftmft.core.rules.holds import DOUBT, RESTORED_INDEX
 from raftmft.core.rules.registry import Facts, StoredRule
 from raftmft.core.rules.store import kind_of
 from raftmft.core.rules.wiring import RulesDomain
@@ -31,8 +32,6 @@ DELIVERED = "it was already delivered"
 ANY_RULE = "any rule"
 OLD = "old"
 """The key for the copy of a version from below feature level 16."""
-DOUBT = "doubt"
-"""The fact of a file that may have been delivered, with the reason."""
 _BY_PATH = re.compile(r"\{\{\s*(folder|path|file)\b")
 
 
@@ -60,6 +59,7 @@ class Repeats:
         rules.events.on_end = self._ended
         rules.events.screen = self._screen
         rules.events.on_queued = self._queued
+        rules.events.on_version = self._moved
 
     def check(self, rule: StoredRule, version: int, before: int = 1 << 62) -> str:
         """Returns DELIVERED, or why the rule may have delivered a version, or "". Events from the Raft index `before`
@@ -80,7 +80,8 @@ class Repeats:
         ).fetchone()
         if keys and old and (version <= old[0] or OLD in doubts):
             return "the file is older than the records of deliveries"
-        return "the file may have been delivered before a restore from a backup" if keys and ANY_RULE in doubts else ""
+        is_restored = ANY_RULE in doubts or version <= self._settings.get(RESTORED_INDEX, 0)
+        return "the file may have been delivered before a restore from a backup" if keys and is_restored else ""
 
     def _keys(self, name: str, version: int) -> list[tuple[str, bool]]:
         return _keys(name, *(action["line"] for action in self._registry.spec_of(version)["actions"]))
@@ -163,6 +164,13 @@ class Repeats:
             self._holds.hold(event, UNKNOWN, f"the outcome is unknown, because {doubt}; {ASK_RECEIVER}")
         else:
             self.reuploads.arrived(event)
+
+    def _moved(self, event: Event, version: int) -> None:
+        """Gives an event the destinations of another version of its rule. It keeps those that it may have reached."""
+        if event.facts["event"] in ("upload", "rename") and self._settings.level >= RELEASE_0_7:
+            if not self._may_have_delivered(event):
+                self._change("DELETE FROM delivered_versions WHERE event = ? AND version", event.id)
+            self._record(event._replace(version=version), event.id)
 
     def _record(self, event: Event, number: int) -> None:
         """Records that the event with this ID delivers the files of `event`."""

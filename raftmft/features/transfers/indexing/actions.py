@@ -103,13 +103,20 @@ class Actions:
             remaining=":".join(change.connections),
         )
         if record.outcome.endswith(HAS_CONFIRMED):
-            self._db.execute(
-                f"UPDATE events SET reached = trim(reached || ':' || remaining, ':') WHERE {OF_EVENT}", (event,)
-            )
+            self._confirmed(record, event)
         if change.state == WITHDRAWN:
             # A rule did match, but the upload has turned out to be unfinished.
             self._writer.change(self.transfers_of(event, record.path, change.cause)[1], is_tracked=False)
             self._db.execute(f"DELETE FROM events WHERE {OF_EVENT}", (event,))
+
+    def _confirmed(self, record: NumberedRecord, event: int) -> None:
+        """Follows an administrator's word that the connection in the record has the file."""
+        self._db.execute(
+            f"UPDATE events SET reached = trim(reached || ':' || remaining, ':') WHERE {OF_EVENT}", (event,)
+        )
+        text = f"Rule {record.user.removeprefix('rule:')}: {ActionResult.parse(record.outcome).answer}"
+        for (owner,) in self._db.execute(f"SELECT owner FROM events WHERE {OF_EVENT} AND owner", (event,)).fetchall():
+            self._writer.step(owner, record, "action ok", record.path, detail=text, event=event)
 
     def _file_attempted(self, record: NumberedRecord, step: ActionStep) -> None:
         owner, transfer = self.transfers_of(step.event, record.path, step.cause)
