@@ -72,4 +72,4 @@ def name_of(path: str) -> str:
 
 def unnumbered(path: str) -> str:
     """Removes the number that the cluster adds to a name that is taken."""
-    return re.sub(r"( \(\d+\)|-\d+)(?=(\.\w+)?$)", "", path)
+    return re.sub(r"( \(\d+\)|-\d{1,6})(?=(\.\w+)?$)", "", path)
