@@ -273,6 +273,15 @@ async def test_the_events_of_a_file_s_copies_are_found_by_its_location(node):
     assert holds.of_copies(node.machine._db, {"/ann/a": node.machine.applied + 1}) == []
 
 
+async def test_a_later_upload_does_not_outdate_an_event_that_has_already_delivered_its_file(node):
+    await node.rule(BANK, "copy to=/:misspelled/", "delete", attempts=1)
+    for number in (1, 2):
+        node.upload(b"a", f"day {number}".encode())
+        assert (await node.attempt(number)).state == "failed"
+    await node.change(BANK, "delete")
+    assert await node.events.do("POST", RETRY, {"rule": "r"}) == {"events": 2}
+
+
 async def test_restoring_a_version_holds_the_events_of_the_content_that_it_replaces(node):
     node.ok(c.RetentionSet("/ann", versions=3))
     node.upload(b"a", b"good")

@@ -19,6 +19,7 @@ from raftmft.core.rules.event import HELD
 from raftmft.core.rules.events import DONE, FAILED, Event
 from raftmft.core.rules.file_lists import options_of
 from raftmft.core.rules.markers import FIRST_MARKER
+from raftmft.core.rules.retries import next_delivery
 from raftmft.core.rules.tables import DATA, MARKER, OPEN_UPLOAD, UPLOADED_AS
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse
@@ -65,8 +66,12 @@ class Reuploads:
         is_followed = number or self._events.order.markers.is_corrected(event)  # the latter also below level 16
         if is_same or not is_followed or self._events.failed_before(event):
             return False
+        rule = self._rules.registry.for_retry(event.rule, event.version)
+        assert rule is not None, "a rule with unfinished events cannot be removed"
+        if (step := next_delivery(self._events.after_retry(event, rule), rule.spec)) is None:
+            return False
         # Where the later file has replaced this one, the action itself skips it (skips.py).
-        remaining = self._rules.registry.spec_of(event.version)["actions"][event.step :]
+        remaining = rule.spec["actions"][step:]
         targets = [one for one in (options_of(action["line"]) for action in remaining) if one.keys() & {"push", "to"}]
         replaces = [
             (one.get("overwrite") == "yes" or one.get("exists") == "overwrite")
