@@ -312,6 +312,7 @@ _HOLDS = (
 )
 
 EVENT_GROUP = "rule, version, step, destination"
+_COUNT_KEY = "version, step, destination, kind"  # a version belongs to one rule
 
 
 def event_kind(row: str = "") -> str:
@@ -334,7 +335,7 @@ def _count(name: str, change: str, row: str, events: int, condition: str = "1") 
     """Returns the SQL of a trigger that adds to the size of an event's group."""
     return (
         f"CREATE TRIGGER {name} AFTER {change} ON events WHEN {row}state != 'done' AND {condition} BEGIN INSERT INTO "
-        f"event_counts VALUES ({_group(row)}, {events}) ON CONFLICT ({EVENT_GROUP}, kind) DO UPDATE SET "
+        f"event_counts VALUES ({_group(row)}, {events}) ON CONFLICT ({_COUNT_KEY}) DO UPDATE SET "
         "events = events + excluded.events; END"
     )
 
@@ -344,7 +345,7 @@ _IS_REGROUPED = f"(old.state, {_group('old.')}) != (new.state, {_group('new.')})
 _EVENT_COUNTS = (
     f"""CREATE TABLE event_counts (
         rule TEXT NOT NULL, version INTEGER NOT NULL, step INTEGER NOT NULL, destination TEXT NOT NULL,
-        kind TEXT NOT NULL, events INTEGER NOT NULL, PRIMARY KEY ({EVENT_GROUP}, kind)) WITHOUT ROWID""",
+        kind TEXT NOT NULL, events INTEGER NOT NULL, PRIMARY KEY ({_COUNT_KEY})) WITHOUT ROWID""",
     f"CREATE INDEX events_by_group ON events ({_group('')}) WHERE state != 'done'",
     f"INSERT INTO event_counts SELECT {_group('')}, count(*) FROM events WHERE state != 'done' GROUP BY 1, 2, 3, 4, 5",
     _count("event_added", "INSERT", "new.", 1),
@@ -352,7 +353,7 @@ _EVENT_COUNTS = (
     _count("event_joined_group", _REGROUPING, "new.", 1, _IS_REGROUPED),
     _count("event_left_group", _REGROUPING, "old.", -1, _IS_REGROUPED),
     "CREATE TRIGGER event_group_emptied AFTER UPDATE ON event_counts WHEN new.events = 0 BEGIN DELETE FROM "
-    f"event_counts WHERE ({EVENT_GROUP}, kind) = (new.rule, new.version, new.step, new.destination, new.kind); END",
+    f"event_counts WHERE ({_COUNT_KEY}) = (new.version, new.step, new.destination, new.kind); END",
 )
 
 OPEN_UPLOAD = "state != 'done' AND source != '' AND json_extract(facts, '$.event') = 'upload'"
@@ -425,7 +426,7 @@ LAYOUTS = {
     RELEASE_0_7: Layout(
         (*_DEPARTURES, *_MARKER_CHECK, *_HOLDS, *_EVENT_COUNTS, *_REPEATS),
         [
-            Table("event_counts", f"{EVENT_GROUP}, kind", is_configuration=False, is_rehearsed=False),
+            Table("event_counts", _COUNT_KEY, is_configuration=False, is_rehearsed=False),
             Table("delivered_versions", "version, key, event", is_configuration=False, is_rehearsed=False),
             Table("departures", "file, selector", is_configuration=False, is_rehearsed=False),
             Table("missing_files", "uid, parent, name, since", is_configuration=False, is_rehearsed=False),
