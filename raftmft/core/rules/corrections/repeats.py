@@ -84,7 +84,8 @@ class Repeats:
         return "the file may have been delivered before a restore from a backup" if keys and is_restored else ""
 
     def _keys(self, name: str, version: int) -> list[tuple[str, bool]]:
-        return _keys(name, *(action["line"] for action in self._registry.spec_of(version)["actions"]))
+        actions = self._registry.spec_of(version)["actions"]
+        return _keys(name, *(action["line"] for action in actions if kind_of(action)))
 
     def _counts(self, number: int, before: int) -> bool:
         """Returns whether a recorded event has delivered its file, or is going to."""
