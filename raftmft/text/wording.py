@@ -58,7 +58,6 @@ REWORDED = {
     "no file is held as {}; see": "there is no pending file {}; see",
     "the quarantine does not take it: {}": "the file cannot be moved to quarantine: {}",
     "the event has gone on meanwhile": "the event has changed state in the meantime",
-    "{} of its events are not done; disable": "{} of its events are unfinished; disable",
     "this is no rule": "the rule is not valid",
     # Users, groups and folders
     "{} exists already": "{} already exists",

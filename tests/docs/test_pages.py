@@ -238,6 +238,7 @@ def test_tutorial(hosts: Hosts) -> None:
     assert [row.split()[2:6] for row in printed["audit"].splitlines()[1:]] == [
         ["open", "northwind", "/order-1001.csv", "/:inbox/northwind/order-1001.csv"],
         ["publish", "northwind", "/order-1001.csv", "/:inbox/northwind/order-1001.csv"],
+        ["action", "rule:new-order", "/:inbox/northwind/order-1001.csv", "event"],
         ["rename", "rule:new-order", "/:inbox/northwind/order-1001.csv", "/:orders/northwind/order-1001.csv"],
         ["action", "rule:new-order", "/:inbox/northwind/order-1001.csv", "event"],
     ]

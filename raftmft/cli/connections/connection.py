@@ -120,7 +120,7 @@ def set_connection(client: Client, output: str, name: str, dry_run: bool, **valu
 
 @connection.command("list", epilog="Example: raftmft connection list")
 def list_connections(client: Client, output: str) -> None:
-    """List the connections, what uses them, their undelivered events, and their latest use."""
+    """List the connections, with their use and undelivered events."""
     found = client.get(ROUTE)["connections"]
     exit_if_json(output, found)
     print_table(

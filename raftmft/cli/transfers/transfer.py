@@ -39,6 +39,10 @@ def _check_id(text: str | None) -> None:
         )
 
 
+_HEADINGS = {
+    "Filters": "--user --any-holder --visitor --name --kind --result --folder --since --until",
+    "Deliveries": "--rule --connection --undelivered --failed",
+}
 _filter_options = combined(
     click.option("--user", help="Only transfers of this user, also under former names, or through this user's links."),
     any_holder_option,
@@ -87,7 +91,10 @@ _filter_options = combined(
 
 
 @transfer.command(
-    "list", more_formats=("csv",), epilog="Example: raftmft transfer list --user acme --name '*.csv' --since yesterday"
+    "list",
+    more_formats=("csv",),
+    headings=_HEADINGS,
+    epilog="Example: raftmft transfer list --user acme --name '*.csv' --since yesterday",
 )
 @_filter_options
 @click.option(
@@ -220,7 +227,11 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
         click.echo(f"no file of this transfer matches '{one_line(name)}'; omit --name to see all", err=True)
 
 
-@transfer.command(cls=PreviewedCommand, epilog="Example: raftmft transfer resend --connection erp --since yesterday")
+@transfer.command(
+    cls=PreviewedCommand,
+    headings=_HEADINGS,
+    epilog="Example: raftmft transfer resend --connection erp --since yesterday",
+)
 @click.argument("id_", metavar="[ID]", required=False)
 @_filter_options
 @click.option(

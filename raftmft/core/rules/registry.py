@@ -433,7 +433,7 @@ class RuleRegistry:
         if left := counts["waiting"] + counts["failed"]:
             raise Refuse(
                 Code.CONFLICT,
-                f"{left} of its events are not done; wait for them, or first run "
+                f"{left} of its events are unfinished; wait for them, or first run "
                 f"raftmft event drop --rule {clipped(name)} --waiting",
             )
         self._rows("DELETE FROM rules WHERE name = ?", name)

@@ -1,5 +1,7 @@
 """A small upload as one entry: it has the effects of an ordinary upload, and is not used where it could not."""
 
+import re
+
 import pytest
 
 from raftmft.core import commands as c
@@ -50,6 +52,8 @@ def effects(world, since):
         for record in world.machine.audit.query(limit=10_000)
         if record["index"] > since
     ]
+    for record in records:  # that of a new event names the upload's index
+        record["target"] = record["target"] and re.sub(r"index \d+", "", record["target"])
     files = {
         name: {key: value for key, value in world.stat(name).items() if key not in ("id", "version")}
         for name in ("a", "f/d/b", "f/empty")

@@ -256,12 +256,15 @@ def test_a_receipt_that_quotes_a_header_does_not_reveal_its_secret(flow, tmp_pat
     assert "wrong key" in shown and "s3cret" not in shown
 
 
-def test_the_preview_warns_if_the_sender_has_repeated_a_refused_file(flow):
+def test_the_retry_of_a_refused_file_that_the_sender_has_repeated_sends_nothing(flow):
     flow.start(REFUSAL, {})
     refused = flow.event()["id"]
     flow.cluster.sftp("n1", f"put {__file__} {flow.name}\n")
     flow.event(lambda event: event["state"] == "done")
-    assert "A later upload" in flow.ask("event", "retry", str(refused), "--dry-run")["warnings"][0]
+    assert "ends as superseded" in str(flow.ask("event", "retry", str(refused), "--dry-run"))
+    flow.ask("event", "retry", str(refused))
+    assert flow.ask("event", "show", str(refused))["state"] == "done"
+    assert len(flow.requests) == 2
 
 
 def test_a_private_result_that_is_encrypted_again_for_the_retry_is_the_same_file(flow, gpg, tmp_path):

@@ -107,7 +107,7 @@ def test_nothing_is_deleted_or_sent_until_the_cluster_is_resumed(hosts: Hosts, t
         wait_for("a file to be due", lambda: "Retention deletes 1 file" in run(old, "resume", "--dry-run"))
         preview = run(restored, "resume", "--dry-run")
         assert "about 2.0 MiB (2 chunks) that no file refers to from the disk of a; 2.0 MiB of it is from" in preview
-        assert "Delivers 2 events from the backup (tell)" in preview and f"receiver {syslog_address}" in preview
+        assert "Holds 2 events from the backup (tell)" in preview and f"receiver {syslog_address}" in preview
         assert "PAUSED" in run(old, "status") and hosts.json(old, "status")["paused"]["command"] == "raftmft resume"
         assert "raftmft resume" in hosts.run("doctor", "--data-dir", str(old.data_dir)).stdout.decode()
         assert get(restored, "expiring") == b"for a second"
@@ -124,6 +124,9 @@ def test_nothing_is_deleted_or_sent_until_the_cluster_is_resumed(hosts: Hosts, t
         assert b"requires two keepers" in hosts.run("resume", "--yes", "--data-dir", str(restored.data_dir)).stderr
         assert [resume_as(keeper)["done"] for keeper in ("one", "two")] == [False, True]
         wait_for("the sweep", lambda: SWEPT in old.log.read_text())
+        assert [event["hold"] for event in hosts.json(restored, "event", "list", "--held")] == ["unknown", "unknown"]
+        assert not was_called(hook)
+        run(restored, "event", "retry", "1")
         wait_for("both receivers", lambda: was_called(syslog) and was_called(hook))
         wait_for("the expiry", lambda: "expiring" not in run(restored, "file", "list", "/ann"))
         assert hosts.json(old, "status")["paused"] is None

@@ -105,7 +105,7 @@ async def test_warnings_come_when_a_rule_is_set_and_shown(w):
         "move to=done/ file=source",
         "webhook url=https://example.com/ secret=hush",
     ]
-    answer = await w.api.do("POST", RULES, {"name": "r", "on": ["upload"], "actions": actions})
+    answer = await w.api.do("POST", RULES, {"name": "r", "on": ["upload"], "actions": actions, "results": "visible"})
     secret, clear_text = answer["warnings"]
     assert "whsec_" in secret and "hush" not in secret and clear_text.startswith("step 2 (copy) gets the source")
     assert (await w.api.get(f"{RULES}/r"))["warnings"] == [secret, clear_text]

@@ -206,7 +206,7 @@ def test_the_wait_for_a_slow_chunk_counts_toward_the_deadline_of_the_close(run):
     run(scenario)
 
 
-@pytest.mark.parametrize("reason", ["quota", "unavailable", "connection lost"])
+@pytest.mark.parametrize("reason", ["quota", "unavailable", "ended by server"])
 def test_a_failed_staged_upload_publishes_nothing_and_is_reported_once(run, reason):
     async def scenario(follower):
         handle = await follower.written(DATA)

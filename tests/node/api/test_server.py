@@ -210,7 +210,8 @@ async def test_a_download_that_fails_does_not_look_complete() -> None:
             raise NoQuorum("no quorum")
         return {"through": 9, "records": [{"index": 1}]}
 
-    api = [ApiOperation("GET", f"/api/v1/{name}", "", pages) for name in ("audit/chain", "audit/search", "export")]
+    names = ("audit/chain", "audit/search", "transfers", "export")
+    api = [ApiOperation("GET", f"/api/v1/{name}", "", pages) for name in names]
     sock, port = listen()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(server.run, Guard(build(Downloads(api).operations()), None), sock)
