@@ -169,9 +169,10 @@ class BlockSearch:
             return []
         end = tags.find("\n", tags.rfind(literal) + 1)
         ranges = []
-        for run in pattern.finditer(tags, tags.rfind("\n", 0, at + 1), len(tags) if end < 0 else end):
+        while at >= 0 and (run := pattern.search(tags, tags.rfind("\n", 0, at + 1), len(tags) if end < 0 else end)):
             number = tags.count("\n", 0, run.start())
             ranges.append((number, number + run[0].count("\n")))
+            at = tags.find(literal, run.end())  # this skips ahead much faster than the pattern does
         return ranges
 
     def _of_users(self, db: sqlite3.Connection, packed: bytes, first: int) -> list[int]:
