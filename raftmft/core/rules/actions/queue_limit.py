@@ -46,6 +46,8 @@ class QueueLimit:
         """
         if self._settings.level < RELEASE_0_7 or not self._registry.has(UPLOAD):
             return
+        if self._space(None) > 0:  # then no rule can be full, and none must be matched
+            return
         names = self._namespace.fresh.names
         for one in (name, names.final_name(name)) if names.is_temporary(name) else (name,):
             path = self._namespace.place(who.user, parent, one).text
@@ -72,7 +74,8 @@ class QueueLimit:
                 raise Refuse(Code.QUEUE_FULL, cause if isinstance(command, _DELIVERIES) else TRY_LATER)
         return value
 
-    def _space(self, rule: str) -> int:
+    def _space(self, rule: str | None) -> int:
+        """Returns the limit less the events of a rule, or less those of all rules."""
         counts = self._registry.counts(rule)
         return int(self._options.get(QUEUE_KEY)) - counts[WAITING] - counts[FAILED]
 
