@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from raftmft.core.audit.kinds import ActionStep
-from raftmft.core.rules.event import RESTORED
+from raftmft.core.pause import RESTORED
+from raftmft.core.rules.event import ASK_RECEIVER
 from tests.soaks.site.checks import judge
 from tests.soaks.site.checks.evidence import UNKNOWN_OUTCOME, Evidence
 from tests.soaks.site.checks.findings import NO_EVIDENCE
@@ -346,7 +347,7 @@ def test_an_outcome_is_unknown_at_a_check_only_after_a_restore():
 
 def test_the_unknown_outcome_of_a_restore_excuses_no_second_arrival():
     assert re.search(UNKNOWN_OUTCOME, "the outcome is unknown; ask the partner")
-    assert not re.search(UNKNOWN_OUTCOME, RESTORED)
+    assert not re.search(UNKNOWN_OUTCOME, f"{RESTORED}; {ASK_RECEIVER}")
 
 
 def test_a_download_is_recorded_under_its_normalized_path():
