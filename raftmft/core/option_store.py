@@ -25,6 +25,7 @@ from raftmft.core.options import (
     STRICT,
     TEMPORARY_KEY,
     TOTP_KEY,
+    TRASH_KEY,
     VOTERS_KEY,
 )
 from raftmft.core.outcome import Code
@@ -38,6 +39,7 @@ OPENS_SINCE = "opens_since"
 _LEVEL_15_DEFAULTS = {
     FTP_UPLOAD_WAIT_KEY: "10",
     TEMPORARY_KEY: FORMER_DEFAULT,
+    TRASH_KEY: "0",
 }
 """The defaults that feature level 16 has changed. Older logs are replayed with these."""
 
@@ -116,6 +118,10 @@ class Options:
         """Returns whether users need a second factor by default."""
         return bool(self.get(TOTP_KEY) == ON)
 
+    def is_set(self, key: str) -> bool:
+        """Returns whether an administrator has set an option, even if to its default value."""
+        return self._stored(key) is not None
+
     def row(self, key: str) -> OptionRow | None:
         """Returns an option's current value and description, or None for an unknown key."""
         option = OPTIONS.get(key)
@@ -125,7 +131,7 @@ class Options:
             key,
             self._text(key),
             self._default(key),
-            self._stored(key) is not None,
+            self.is_set(key),
             option.kind,
             option.allowed,
             option.help,

@@ -727,7 +727,7 @@ OPTIONS: dict[str, Option] = {
         ),
         number_option(
             TRASH_KEY,
-            "0",
+            "604800",
             (0, MAX_DEFAULT_TRASH_S),
             "seconds, or a period like 30d, for which homes and folders without their own trash period keep deleted "
             "and replaced files; 0 means no trash",

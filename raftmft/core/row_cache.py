@@ -52,6 +52,9 @@ _TRIGGERS = [
     ("dentries", "INSERT", "new.kind = 0", "forget_directories()"),
     ("dentries", "UPDATE", "1", "forget_directories()"),
     ("dentries", "DELETE", "old.kind = 0", "forget_directories()"),
+    ("policies", "INSERT", "1", "forget_policy(new.tree)"),
+    ("policies", "UPDATE OF holds", "1", "forget_policy(new.tree)"),
+    ("policies", "DELETE", "1", "forget_policy(old.tree)"),
     *((table, "INSERT", "1", f"recount('{table}', 1)") for table in USUALLY_EMPTY),
     *((table, "DELETE", "1", f"recount('{table}', 0)") for table in USUALLY_EMPTY),
 ]
@@ -92,6 +95,8 @@ class RowCache:
         """The (inode, kind) of a (parent, name) that is a directory."""
         self.locations: dict[int, tuple[int, bytes]] = {}
         """The (parent, name) of a directory."""
+        self.policies: dict[int, Any] = {}
+        """The FilePolicy (retention/enforcement/policies.py) of a tree."""
 
     def keep[K, V](self, rows: dict[K, V], key: K, row: V) -> None:
         """Adds a row that was just read to one of the dictionaries."""
@@ -106,6 +111,7 @@ class RowCache:
         db.create_function("forget_principal", 1, self._forget_principal)
         db.create_function("forget_principals", 0, self.principals.clear)
         db.create_function("forget_directories", 0, self._forget_directories)
+        db.create_function("forget_policy", 1, self._forget_policy)
         db.create_function("recount", 2, self.may_have_rows.recount)
         for (name,) in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
             db.execute(f"DROP TRIGGER temp.{name}")
@@ -134,11 +140,15 @@ class RowCache:
         self.may_have_rows.clear()
         self.principals.clear()
         self.protocols.clear()
+        self.policies.clear()
         self._forget_directories()
 
     def _forget_principal(self, session: int) -> None:
         self.principals.pop(session, None)
         self.protocols.pop(session, None)
+
+    def _forget_policy(self, tree: int) -> None:
+        self.policies.pop(tree, None)
 
     def _forget_directories(self) -> None:
         self.directories.clear()

@@ -263,7 +263,14 @@ class Batch:
         self._admission = Admission(state, namespace)
         self._rows: list[tuple[Any, ...]] = []
         self._trees: dict[int, Space] = {}
+        self._gate = namespace.gate
+        self._times: dict[tuple[int, bytes], tuple[int, int]] = {}
+        """The tree of each new name, and the time at which it was added."""
         self.names: dict[tuple[int, bytes], tuple[int, bytes, int, int]] = {}
+
+    def accepts(self, tree: int) -> bool:
+        """Returns whether retention needs to know no more of a tree's new files than their names."""
+        return tree in self._trees or not self._gate.policies.for_files(tree).is_watched
 
     def admit(self, version: Version, quota_of: Callable[[int], Quota]) -> Space:
         """Returns what the batch needs in the version's tree if it is added. Raises Refuse."""
@@ -278,6 +285,7 @@ class Batch:
         self._rows.append(self._admission.row(version))
         self._trees[version.tree] = space
         self.names[parent, version.name] = (parent, version.name, self._state.index, FILE)
+        self._times[parent, version.name] = (version.tree, self._state.now_ms)
 
     def flush(self) -> None:
         """Writes and charges the files, and empties the batch."""
@@ -285,6 +293,8 @@ class Batch:
         self._state.db.executemany("INSERT INTO dentries VALUES (?,?,?,?)", self.names.values())
         for tree, space in self._trees.items():
             charge(self._state, tree, files=space.files, file_bytes=space.size)
+        self._gate.history.named_all(self._trees, self._times)
         self._rows = []
         self._trees = {}
+        self._times = {}
         self.names = {}

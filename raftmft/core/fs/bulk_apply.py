@@ -97,8 +97,6 @@ class NewFiles:
         if command.goes_on or target.file or key in names or (not names and self._is_followed()):
             return None
         may_have_rows = state.cache.may_have_rows
-        if may_have_rows["policies"] and namespace.gate.policies.over(parent) is not None:
-            return None
         principal = writer(state, command.session)
         check_length(command)
         self._uploads.check_content(command.manifest, self._settings.placement)
@@ -108,6 +106,8 @@ class NewFiles:
             return None
         place = namespace.place(principal.user, parent, name)
         if not place.rights or (may_have_rows["partials"] and self._has_partial(principal, place, key)):
+            return None
+        if not self._batch.accepts(place.tree):
             return None
         if may_have_rows["attempts"] and self._settings.level >= RELEASE_0_5 and self._uploads.attempts.has_any(*key):
             return None

@@ -26,6 +26,7 @@ from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import ALL, WRITE
 from raftmft.core.option_store import Options
 from raftmft.core.options import TEMPORARY_KEY
+from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.text.temporary_names import TemporaryNames
@@ -60,6 +61,7 @@ class FreshUploads:
         self._state = state
         self._settings = settings
         self._options = options
+        self._policies = Policies(state, settings)
         self.blocks = Blocks(state, settings, options)
 
     @property
@@ -150,18 +152,12 @@ class FreshUploads:
 
     def published(self, principal: Principal, file: int, name: bytes, rights: int) -> bool:
         """Marks the file's current content as a fresh upload. This is skipped if it cannot matter: when the user has
-        all rights, no rules exist, and the tree has no retention policy. Returns whether it was marked.
+        all rights, no rules exist, and retention does not watch the tree. Returns whether it was marked.
         """
         may_have_rows = self._state.cache.may_have_rows
         if rights == ALL and not (may_have_rows["rules"] or may_have_rows["policies"]):
             return False
-        if self.is_on and (
-            rights != ALL
-            or self._state.db.execute(
-                "SELECT 1 FROM rules UNION ALL SELECT 1 FROM policies JOIN inodes ON tree = uid WHERE id = ? LIMIT 1",
-                (file,),
-            ).fetchone()
-        ):
+        if self.is_on and (rights != ALL or self._has_rules() or self._policies.watches(file)):
             self._put(file, principal.uid, principal.session, TEMPORARY_MS if self.is_temporary(name) else FRESH_MS)
             return True
         return False
@@ -203,6 +199,10 @@ class FreshUploads:
                 (bound_ms, left),
             ).rowcount
         return not left
+
+    def _has_rules(self) -> bool:
+        state = self._state
+        return state.cache.may_have_rows["rules"] and bool(state.db.execute("SELECT 1 FROM rules LIMIT 1").fetchone())
 
     def _put(self, file: int, uid: int, session: int, period_ms: int) -> None:
         self._state.db.execute(

@@ -174,7 +174,7 @@ class InlineUploads:
 
     def _is_watched(self, file: int) -> bool:
         """Returns whether rules or retention may need to know that the file is open for writing."""
-        return self._has_rules() or self._namespace.gate.policies.over(file) is not None
+        return self._has_rules() or self._namespace.gate.policies.watches(file)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _put(self, command: PutFile) -> PublishValue:

@@ -13,11 +13,10 @@ from raftmft.core.state import State
 
 
 class ImportedFiles:
-    """A Series of ImportEntry. It has the files of one tree, which has no retention policy."""
+    """A Series of ImportEntry. It has the files of one tree, which retention does not watch."""
 
     def __init__(self, state: State, fs: FsDomain, imports: Imports) -> None:
         self._state = state
-        self._policies = fs.namespace.gate.policies
         self._imports = imports
         self._batch = Batch(state, fs.namespace)
         self._tree = 0
@@ -29,7 +28,7 @@ class ImportedFiles:
             return None
         if entry.tree != self._tree:
             self.flush()
-            if self._policies.get(entry.tree) is not None:
+            if not self._batch.accepts(entry.tree):
                 return None
             self._tree = entry.tree
         plan = self._imports.plan(entry)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from raftmft.core import levels
 from raftmft.core.audit.kinds import FEATURE_LEVEL
 from raftmft.core.audit.log import AuditWriter
@@ -42,6 +44,8 @@ class FeatureUpgrade:
         self._audit = audit
         self.lookups: list[Lookup] = []
         """The indexes that are filled when the level reaches 13."""
+        self.apply_default_trash: Callable[[], object] = lambda: None
+        """Is called when the level reaches 16, from which every tree has a trash by default."""
         self.handlers: Handlers = {FeatureRaise: self.raise_level}
 
     def raise_level(self, command: FeatureRaise) -> LevelValue:
@@ -84,5 +88,7 @@ class FeatureUpgrade:
             lookup.forget()
             if present < levels.RELEASE_0_4 <= wanted:
                 lookup.fill()
+        if present < levels.RELEASE_0_7 <= wanted:
+            self.apply_default_trash()
         self._namespace.directories.scan()  # in a large cluster, the periodic cleanup continues these scans
         self._namespace.symlinks.scan()

@@ -6,7 +6,7 @@ times in milliseconds are on the retention clock (enforcement/policies.py).
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, FULL_BACKUPS, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
+from raftmft.core.command import AUTOMATION, FULL_BACKUPS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_7, SAFE_TRASH
 from raftmft.core.layout import Layout, Table
 
 FIRST_SYNTHETIC_VERSION = 1 << 52
@@ -108,6 +108,12 @@ _DEFAULT_TRASH = (
     "ALTER TABLE policies ADD COLUMN default_max_bytes INTEGER NOT NULL DEFAULT 0",
 )
 
+_LEVEL_16 = (
+    # A copy of a file that was rewritten in quick succession. Such copies are the first to give way to uploads.
+    "ALTER TABLE kept ADD COLUMN is_surplus INTEGER NOT NULL DEFAULT 0",
+    "CREATE INDEX kept_surplus ON kept (tree, gone_ms) WHERE is_surplus",
+)
+
 LAYOUTS = {
     AUTOMATION: Layout(
         _LEVEL_5,
@@ -138,4 +144,5 @@ LAYOUTS = {
         ],
     ),
     RELEASE_0_5: Layout(_DEFAULT_TRASH, []),
+    RELEASE_0_7: Layout(_LEVEL_16, []),
 }

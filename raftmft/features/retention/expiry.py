@@ -20,7 +20,7 @@ import trio
 from raftmft.core.identity.commands import Arrange, PlanStep, TreeRecreate, UserAdd
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.machine.database import open_reader
-from raftmft.core.members.commands import ClusterResume
+from raftmft.core.members.commands import ClusterResume, FeatureRaise
 from raftmft.core.outcome import Outcome
 from raftmft.core.recalls.commands import FileRecall
 from raftmft.core.retention import eviction
@@ -105,7 +105,7 @@ class RetentionDuty:
         self._full: set[int] = set()
         state.subscribe(lambda *_: self._wake() if self._is_idle else None, _FIRST_TRASH)
         self._default_trash = state.machine.default_trash
-        state.subscribe(self._accounts_changed, (Arrange, ConfigSet, TreeRecreate, UserAdd))
+        state.subscribe(self._accounts_changed, (Arrange, ConfigSet, FeatureRaise, TreeRecreate, UserAdd))
         state.on_installed(self._wake)
 
     def tasks(self) -> list[Task]:

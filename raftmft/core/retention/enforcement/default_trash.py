@@ -1,8 +1,9 @@
 """Gives homes and folders the default trash of the cluster and of groups. Requires feature level 14.
 
-A tree's default is the longest period of the cluster and, for a home, of the user's groups. It is copied into the
-tree's policy, so that a change of a file reads nothing else. A new tree, or a user whose groups change, is updated in
-the same log entry. A changed default begins a pass over all trees, which the leader continues in bounded steps.
+A tree's default is the longest period of the cluster and, for a home, of the user's groups. The cluster's built-in
+period applies only where no administrator has set one. The default is copied into the tree's policy, so that a change
+of a file reads nothing else. A new tree, or a user whose groups change, is updated in the same log entry. A changed
+default begins a pass over all trees, which the leader continues in bounded steps.
 
 A shorter default purges nothing: the trash that exists keeps its period (`TreePolicy.former_trash_s`).
 """
@@ -80,7 +81,9 @@ class DefaultTrash:
 
     def _update(self, tree: int) -> None:
         policies = self._policies
-        period_s = max(self._options.get(TRASH_KEY), policies.rows(_OF_GROUPS, tree)[0][0] or 0)
+        period_s = policies.rows(_OF_GROUPS, tree)[0][0] or 0
+        if not period_s or self._options.is_set(TRASH_KEY):
+            period_s = max(period_s, self._options.get(TRASH_KEY))
         old = policies.get(tree)
         max_bytes = self._options.get(TRASH_LIMIT_KEY) if period_s else 0
         if (period_s, max_bytes) == ((old.default_trash_s, old.default_max_bytes) if old else (0, 0)):

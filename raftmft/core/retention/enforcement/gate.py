@@ -48,6 +48,9 @@ _TO_KEEP = (
     "LEFT JOIN ages ON file = id WHERE id = ?"
 )
 """Selects whether the file's version is already kept, and the values that a row in `kept` takes from the file."""
+_KEPT = "version, tree, file, path, at, time_ms, gone_ms, maker, mode, mtime, digest, size, depth, ids"
+_KEEP_AT_LEVEL_5 = f"INSERT INTO kept ({_KEPT}) VALUES ({', '.join('?' * 14)})"
+_KEEP = f"INSERT INTO kept ({_KEPT}, author) VALUES ({', '.join('?' * 15)})"
 _BEGIN_AGE = "INSERT OR REPLACE INTO ages (file, tree, since_ms, turn_ms)"
 
 
@@ -228,7 +231,7 @@ class RetentionGate:
                 kept = max(self._rows("SELECT max(version) FROM kept")[0][0] + 1, FIRST_SYNTHETIC_VERSION)
                 self.on_copy(version, kept)
             self._rows(
-                "INSERT INTO kept VALUES (?,?,0,?,?,?,0,0,?,?,?,?,?,?,NULL)",
+                f"INSERT INTO kept ({_KEPT}, author) VALUES (?,?,0,?,?,?,0,0,?,?,?,?,?,?,NULL)",
                 kept,
                 policy.tree,
                 path,
@@ -285,7 +288,7 @@ class RetentionGate:
         if policy is None or before != [(policy.tree,)]:
             if before:
                 self._leave([(file, None)], self.policies.clock_ms())
-            if policy is not None:
+            if policy is not None and self.policies.for_files(policy.tree).is_watched:
                 self._begin_age(policy, file)
         return policy
 
@@ -295,7 +298,7 @@ class RetentionGate:
             aged := self._state.for_ids("SELECT file, NULL FROM ages WHERE file IN ({ids})", files)
         ):
             self._leave(aged, self.policies.clock_ms())
-        if files and self.policies.get(target) is not None:
+        if files and self.policies.for_files(target).is_watched:
             now = self.policies.clock_ms()
             self._state.for_ids(
                 f"{_BEGIN_AGE} SELECT id, ?, ?, ? FROM inodes WHERE id IN ({{ids}})", files, target, now, now
@@ -395,7 +398,7 @@ class RetentionGate:
             records.append((path, size, digest, f"{KEPT_VERSION}{version}"))
         if not rows:
             return
-        state.db.executemany(f"INSERT INTO kept VALUES ({','.join('?' * len(rows[0]))})", rows)
+        state.db.executemany(_KEEP if self.policies.is_level_7 else _KEEP_AT_LEVEL_5, rows)
         total = sum(size for _, size, _, _ in records)
         self.policies.count_kept(policy.tree, len(rows), total)
         if len(records) > MAX_RECORDED:

@@ -13,7 +13,7 @@ of files whose content has been purged, and a restore can report them.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policies, TreePolicy
 from raftmft.core.retention.tables import is_stale_history
@@ -57,6 +57,14 @@ class RetentionHistory:
             )
             if before:
                 self._record_inodes(tree, [before])
+
+    def named_all(self, trees: Iterable[int], names: Mapping[tuple[int, bytes], tuple[int, int]]) -> None:
+        """Like `naming`, for free names in these trees. `names` maps each directory and name to its tree and time."""
+        if recorded := {tree for tree in trees if self._policies.for_files(tree).has_history}:
+            self._state.db.executemany(
+                "INSERT OR IGNORE INTO past_names VALUES (?,?,?,?,0)",
+                [(tree, *name, time_ms) for name, (tree, time_ms) in names.items() if tree in recorded],
+            )
 
     def changing(self, inode: int) -> None:
         """Records that the content, mode or mtime of an inode is about to change."""

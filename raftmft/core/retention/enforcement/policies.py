@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import AUTOMATION, FULL_BACKUPS, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
+from raftmft.core.command import AUTOMATION, FULL_BACKUPS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_7, SAFE_TRASH
 from raftmft.core.identity.access.fields import REQUEST
 from raftmft.core.identity.access.private_storage import STORAGE_NAME
 from raftmft.core.settings import ClusterSettings
@@ -28,6 +28,8 @@ period.
 """
 FOREVER_S = 365_000 * 86_400
 MAX_VERSIONS = 100
+NO_TRASH = -1
+"""The `trash_s` of a tree to which no default applies. Requires feature level 16."""
 _STORAGE_PREFIX = f"/{STORAGE_NAME.decode()}/"
 OFF: dict[str, Any] = {
     "expire_s": 0,
@@ -88,7 +90,12 @@ class TreePolicy(NamedTuple):
     @property
     def trash_period_s(self) -> int:
         """The tree's own trash period, or else its default."""
-        return self.trash_s or self.default_trash_s
+        return max(0, self.trash_s or self.default_trash_s)
+
+    @property
+    def has_default_trash(self) -> bool:
+        """Whether the trash is a default one, which gives way to uploads and keeps a limited number of copies."""
+        return not self.trash_s and bool(self.default_trash_s or self.former_trash_s)
 
     @property
     def limit_bytes(self) -> int:
@@ -103,6 +110,17 @@ class TreePolicy(NamedTuple):
         """Returns the policy with these settings. An explicit trash period also applies to a former default's trash."""
         policy = self._replace(former_trash_s=0, former_until_ms=-1) if "trash_s" in terms else self
         return policy._replace(**terms)
+
+
+class FilePolicy(NamedTuple):
+    """What a tree's policy means for a new file.
+
+    In a tree that `is_watched`, retention needs to know the age and author of each file, and whether it is being
+    written. From feature level 16, a mere trash needs none of that, which keeps uploads cheap under the default.
+    """
+
+    is_watched: bool = False
+    has_history: bool = False
 
 
 class Policies:
@@ -126,6 +144,11 @@ class Policies:
     def is_level_13(self) -> bool:
         """Whether the cluster is at feature level 13 or above."""
         return self._settings.level >= RELEASE_0_4
+
+    @property
+    def is_level_16(self) -> bool:
+        """Whether the cluster is at feature level 16 or above."""
+        return self._settings.level >= RELEASE_0_7
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a statement on the retention tables and returns its rows. Below feature level 5, it returns no rows."""
@@ -160,6 +183,26 @@ class Policies:
             return None
         rows = self.rows("SELECT p.* FROM inodes i JOIN policies p ON p.tree = i.uid WHERE i.id = ?", inode)
         return TreePolicy(*rows[0]) if rows else None
+
+    def for_files(self, tree: int) -> FilePolicy:
+        """Returns what the policy of a home or folder means for a new file. The result is cached."""
+        cache = self._state.cache
+        if tree in cache.policies:
+            cached: FilePolicy = cache.policies[tree]
+            return cached
+        found = FilePolicy()
+        if (policy := self.get(tree)) is not None:
+            needs_ages = any((policy.holds, policy.expire_s, policy.write_once_s, policy.versions, policy.limit_bytes))
+            found = FilePolicy(needs_ages or not self.is_level_16, bool(policy.trash_ms) and self.is_level_9)
+        cache.keep(cache.policies, tree, found)
+        return found
+
+    def watches(self, inode: int) -> bool:
+        """Returns whether the tree that contains an inode is watched; see FilePolicy."""
+        if not self._state.cache.may_have_rows["policies"]:
+            return False
+        row = self._state.db.execute("SELECT uid FROM inodes WHERE id = ?", (inode,)).fetchone()
+        return row is not None and self.for_files(row[0]).is_watched
 
     def ensure_over(self, inode: int) -> TreePolicy:
         """Like `over`, but gives the tree a policy without settings if it has none, so that it can have trash."""

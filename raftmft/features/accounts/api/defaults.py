@@ -64,7 +64,7 @@ class DefaultsApi(Previews):
         if not call.body:
             raise BadRequest(f"nothing to set; give {TOTP_REQUIRED} or {TRASH}")
         changes = [
-            Change("set", OPTION, defaults.OPTION_OF[field], {"value": ON if new is True else str(new or "")})
+            Change("set", OPTION, defaults.OPTION_OF[field], {"value": _option_text(field, new)})
             for field, new in tidied(GROUP, call.body).items()
         ]
         await ChangeGate(self._machine, self._epoch, call.confirmation).arrange(changes)
@@ -74,3 +74,10 @@ class DefaultsApi(Previews):
 
     async def _preview(self, call: Call) -> Impact:
         return await self._scan(defaults.change, composed(call.query.get(GROUP, "")), tidied(GROUP, call.query))
+
+
+def _option_text(field: str, value: int) -> str:
+    """Returns the text to which a default's option is set. An empty text would bring back the built-in trash."""
+    if field == TRASH:
+        return str(value)
+    return ON if value else ""
