@@ -35,6 +35,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, path_text, text_of
 from raftmft.core.outcome import NO_SUCH_FILE, Code, Rejection
 from raftmft.core.retention.enforcement.gate import RetentionGate
+from raftmft.core.retention.removed_trees import RemovedTrees
 from raftmft.core.state import Refuse, State
 
 DIRECTORY = 0
@@ -161,6 +162,7 @@ class Namespace:
         self._state = state
         self.profiles = profiles
         self.gate = gate
+        self.removed_trees = RemovedTrees(state, self.gate)
         self.fresh = fresh
         self.directories = directories
         self.symlinks = symlinks
@@ -586,7 +588,7 @@ class Namespace:
 
     def remove_tree(self, root: int) -> None:
         """Removes a tree with everything in it. Takes about 4 microseconds per name. Raises Protected."""
-        self.gate.removing_tree(root)
+        self.removed_trees.removing_tree(root)
         db = self._state.db
         tree = self.tree_of(root)
         inodes = db.execute(

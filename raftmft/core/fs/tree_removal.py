@@ -31,7 +31,7 @@ class TreeRemoval:
         left = NAMES_AT_ONCE
         while left > 0:
             if not (first := self._names(root, 1)):
-                return self._namespace.gate.discard_kept(tree, left)
+                return self._namespace.removed_trees.discard_kept(tree, left)
             name, inode, kind = first[0]
             inside = self._names(inode, left) if kind == DIRECTORY else []
             for entry in inside:

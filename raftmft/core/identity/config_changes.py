@@ -136,7 +136,7 @@ class ConfigChanges:
         self._check_empty(kind, name, bool(fields.get("force")))
         root = self._root(kind, name)
         sessions = []
-        self._namespace.gate.check_removal(root)
+        self._namespace.removed_trees.check_removal(root)
         if kind == USER:
             sessions = self._users.write(name, {"enabled": False}, is_new=False)
         else:
@@ -339,7 +339,7 @@ class ConfigChanges:
             gate = self._namespace.gate
             what = "restorable file" if gate.policies.is_level_13 else "recently expired file"
             limit = MAX_COUNTED if gate.policies.is_level_13 else -1
-            if files := gate.restorable_count(tree, limit):
+            if files := self._namespace.removed_trees.restorable_count(tree, limit):
                 raise Refuse(Code.CONFLICT, not_empty(kind, name, files, what, may_be_more=files == limit))
 
     def _remove(self, kind: str, name: str, force: bool, actor: str) -> None:

@@ -131,7 +131,7 @@ class AccountPreviews(Previews):
         restorable = await read_view(
             self._machine.path,
             lambda view: sum(
-                view.fs.namespace.gate.restorable_count(tree)
+                view.fs.namespace.removed_trees.restorable_count(tree)
                 for (tree,) in view.catalog.rows("SELECT id FROM folders WHERE name = ?", name)
             ),
         )
