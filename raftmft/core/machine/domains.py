@@ -15,6 +15,7 @@ from raftmft.core.branding.logo import Logo
 from raftmft.core.command import Command, Handlers, TypedCommand
 from raftmft.core.connections.outages import DestinationHandlers
 from raftmft.core.connections.registry import Connections
+from raftmft.core.erasure.marker import ErasureMarker
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.fs.archives import Archives
 from raftmft.core.fs.bulk_apply import NewFiles, NewOpens, Series
@@ -118,6 +119,7 @@ class Domains:
         self.connections = Connections(context, rules)
         self.gateways = Gateways(context)
         self.local_failures = LocalFailures(context, members.registry)
+        self.erasure_marker = ErasureMarker(context, members.registry)
         self.outages = DestinationHandlers(context, rules)
 
         inspection = InspectionDomain(context, fs, identity, rules)
@@ -229,6 +231,7 @@ class Domains:
             self.connections,
             self.gateways,
             self.local_failures,
+            self.erasure_marker,
             self.outages,
             self.batches,
             self.rule_runs,

@@ -10,6 +10,7 @@ from raftmft.core.command import (
     RELEASE_0_4,
     RELEASE_0_5,
     RELEASE_0_6,
+    RELEASE_0_7,
     Frees,
     MemberSpec,
     TypedCommand,
@@ -369,3 +370,11 @@ class RsaKeyAdd(TypedCommand[NoValue]):
     member: str
     label: str
     sealed_key: bytes
+
+
+@command(1330, RELEASE_0_7, Frees.NEVER)
+class ErasureConfirm(TypedCommand[NoValue]):
+    """Confirms that the content that was erased up to the Raft index `index` has left a member's disks."""
+
+    member: str
+    index: int
