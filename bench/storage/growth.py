@@ -4,7 +4,7 @@ For each number in --files, a node is populated offline with files of 16 bytes, 
 operations then run through OpenSSH's client and the admin API. A cost includes the background work that follows, until
 the node has been idle for eight seconds; the row `idle` shows what those seconds cost. The parts are:
 
-  changes  uploads, deletions, log entries, a search, a start after SIGKILL
+  changes  uploads, deletions without a trash, log entries, a search, a start after SIGKILL
   backup   the first backup, and a backup of one new file
   scrub    a full scrub
   members  two members join, and one of them dies and returns
@@ -79,6 +79,8 @@ def command(site: Site, *words: str) -> None:
 
 
 def changes(site: Site, options: argparse.Namespace) -> None:
+    site.cluster.switch_off_trash()
+    site.wait_quiet()
     with site.measured("idle"):
         pass
     with site.measured("upload one file"):

@@ -1,4 +1,4 @@
-"""Measures the disk usage of a cluster whose files are overwritten continuously.
+"""Measures the disk usage of a cluster without a trash whose files are overwritten continuously.
 
 A client overwrites the files in turn at a constant rate. Once every file has been written twice, the benchmark samples
 the largest disk usage of any member every five seconds, as a multiple of the total file size. `most` and `median`
@@ -68,6 +68,7 @@ def run(options: argparse.Namespace) -> None:
 
         try:
             cluster.start()
+            cluster.switch_off_trash()
             cluster.settle()
             client = threading.Thread(target=overwrite)
             ratios = list[float]()

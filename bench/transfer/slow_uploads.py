@@ -108,6 +108,7 @@ def measure(cluster: Cluster, folder: Path, protocol: str, uploads: int, rate: i
 
 def _warm_up(cluster: Cluster) -> None:
     """Has the members create the files that they need for their first content."""
+    cluster.switch_off_trash()
     cluster.sftp("n1", f"put {__file__} first\nput {__file__} second\nrm first")
     wait_for(
         "the reference counts",

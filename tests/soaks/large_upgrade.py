@@ -111,6 +111,7 @@ def run(cluster, files, seed):
 
     start_released(cluster)
     with released_commands(cluster):
+        cluster.switch_off_trash()
         cluster.sftp("n1", f"put {__file__} first\n")
         cluster.settle()
         cluster.stop()

@@ -200,6 +200,8 @@ class Rounds:
         cluster = self.cluster
         rng = random.Random(seed)
         self._count += 1
+        if when is while_space_is_reclaimed:
+            cluster.switch_off_trash()
         folders = [(node, f"r{self._count}-{node}-{n}") for node in cluster.names for n in range(CLIENTS_PER_NODE)]
         cluster.sftp(cluster.names[0], "".join(f"mkdir {folder}\n" for _, folder in folders))
         clients = [Client(cluster, node, folder, plan(folder, self._contents, rng)) for node, folder in folders]

@@ -206,6 +206,10 @@ class Cluster:
         self.run("config", "set", "content.encryption", "off")
         self.settle()
 
+    def switch_off_trash(self) -> None:
+        """From now on, deleting or overwriting a file frees its content, unless its tree has a trash of its own."""
+        self.run("config", "set", "trash.default_s", "0")
+
     def leader(self) -> str:
         """The leader's name; waits until there is one that a living node knows."""
 

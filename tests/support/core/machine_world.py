@@ -16,6 +16,7 @@ from raftmft.core.fs.blocks import MARGIN_MS, QUIET_MS
 from raftmft.core.levels import LEVELS
 from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest, chunk_count
+from raftmft.core.options import TRASH_KEY
 from raftmft.core.outcome import Code, Outcome
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from tests.support.core.declared_values import check_value
@@ -136,6 +137,10 @@ class World:
             self.ok(c.MemberBoot(member.id, b"rising %d" % self.index, "1.0", level))
         with first_raise.remembered(self.machine):
             self.ok(c.FeatureRaise(level))
+
+    def switch_off_trash(self) -> None:
+        """From now on, deleting or overwriting a file frees its content, unless its tree has a trash of its own."""
+        self.ok(c.ConfigSet(TRASH_KEY, "0"))
 
     def replayed(self) -> Machine:
         """Another member that has applied the same log. All entries after the first rise are in one batch."""
