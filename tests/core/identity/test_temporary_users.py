@@ -97,3 +97,15 @@ def test_a_temporary_user_can_only_be_removed(w):
         assert "can only be removed" in w.apply(command).rejection.text
     assert w.machine.profiles.protocols(NAME) == ["sftp"]
     w.do(f"remove user {NAME}")
+
+
+def test_its_test_data_enters_no_default_trash(w):
+    w.ok(c.ConfigSet("trash.default_s", "3600"))
+    session = w.login(NAME)
+    w.put(session, "a", seed=1)
+    w.put(session, "a", seed=2)
+    w.ok(c.Remove(session, path("a")))
+    w.put(session, "b", seed=3)
+    assert not w.machine.catalog.rows("SELECT path FROM kept")
+    w.do(f"remove user {NAME}", force=True)
+    assert not w.machine.catalog.rows("SELECT path FROM kept")

@@ -15,6 +15,7 @@ from typing import Any
 from raftmft.core.command import RELEASE_0_5, Handler, Handlers
 from raftmft.core.identity.access.fields import FOLDER, GROUP, TRASH, USER
 from raftmft.core.identity.commands import UserAdd
+from raftmft.core.names import is_temporary_user
 from raftmft.core.options import TRASH_KEY, TRASH_LIMIT_KEY
 from raftmft.core.retention.commands import DefaultTrashStep
 from raftmft.core.retention.enforcement.gate import RetentionGate
@@ -81,6 +82,8 @@ class DefaultTrash:
 
     def _update(self, tree: int) -> None:
         policies = self._policies
+        if policies.is_level_16 and is_temporary_user(policies.path_of(tree).removeprefix("/")):
+            return  # the test data of a benchmark would displace real trash
         period_s = policies.rows(_OF_GROUPS, tree)[0][0] or 0
         if not period_s or self._options.is_set(TRASH_KEY):
             period_s = max(period_s, self._options.get(TRASH_KEY))
