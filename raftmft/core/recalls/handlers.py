@@ -27,6 +27,7 @@ from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.recalls.commands import DirectoryRecall, FileRecall
+from raftmft.core.recalls.exclusions import Exclusions
 from raftmft.core.recalls.queries import (
     AT_ONCE,
     CHANGED,
@@ -79,6 +80,7 @@ class Recalls:
         self._expectations = expectations
         self._unrenamed = unrenamed
         self._queries = RecallQueries(context.state, fs)
+        self._exclusions = Exclusions(context.state, context.settings)
         self._rows = self._gate.policies.rows
         self._messages = MessageStore(context)
         self.handlers: Handlers = {FileRecall: self._recall, DirectoryRecall: self._recall_directory}
@@ -190,6 +192,7 @@ class Recalls:
             versions = [one for (one,) in self._rows("SELECT version FROM kept WHERE file = +? AND file > 0", inode)]
             namespace.fresh.blocks.taken(inode)
             namespace.fresh.forget(inode)
+        self._exclusions.add_inode(inode, path, is_erased=False)
         self._expectations.collection.recalled(source.text)
         namespace.unlink(source.chain[-2], source.names[-1], inode, protect_ms=RESTORABLE_MS)
         namespace.changed(source.chain[-2])
@@ -218,6 +221,7 @@ class Recalls:
     def _hide(self, command: FileRecall, versions: list[int]) -> None:
         now = self._gate.policies.clock_ms()
         for version in sorted(set(versions)):
+            self._exclusions.add_kept(version, is_erased=False)
             self._rows(
                 "UPDATE kept SET file = 0, gone_ms = max(gone_ms, ?) WHERE version = ?", now + RESTORABLE_MS, version
             )

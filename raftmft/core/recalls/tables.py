@@ -1,9 +1,37 @@
-"""The rows of `kept` that an administrator has hidden from users, and the uploads that `file move` can finish."""
+"""The rows of `kept` that are hidden from users, what no restore may return, and the uploads that a move can finish."""
 
 from __future__ import annotations
 
 from raftmft.core.command import RELEASE_0_5, RELEASE_0_7
 from raftmft.core.layout import Layout, Table
+
+CONTENT_KEY = "coalesce(nullif(digest, ''), size || hex(substr(ids, 1, 8)) || hex(substr(ids, -8)))"
+"""SQL that identifies the content of a row of `inodes` or `kept`. Not every file has a digest."""
+EXCLUDE = (
+    "INSERT INTO exclusions {} ON CONFLICT DO UPDATE SET time_ms = max(time_ms, excluded.time_ms), "
+    "is_erased = max(is_erased, excluded.is_erased)"
+)
+
+
+def origin_sql(tree: str) -> str:
+    """Returns SQL for the origin of a tree (identity/restored_trees.py)."""
+    return f"coalesce((SELECT origin FROM restored_trees r WHERE r.tree = {tree}), {tree})"
+
+
+# See exclusions.py. `inode` is 0 for kept content, and -1 for a row that stands for a whole path.
+_EXCLUSIONS = (
+    """CREATE TABLE exclusions (
+        origin INTEGER NOT NULL, path TEXT NOT NULL, content TEXT NOT NULL, version INTEGER NOT NULL,
+        inode INTEGER NOT NULL, mtime INTEGER NOT NULL, time_ms INTEGER NOT NULL, is_erased INTEGER NOT NULL,
+        PRIMARY KEY (origin, path, content, version, inode)) WITHOUT ROWID""",
+    "CREATE INDEX exclusions_by_version ON exclusions (version)",
+    "CREATE INDEX exclusions_by_mtime ON exclusions (origin, content, mtime)",
+    "CREATE INDEX exclusions_by_inode ON exclusions (origin, inode) WHERE is_erased",
+    EXCLUDE.format(
+        f"SELECT {origin_sql('kept.tree')}, path, {CONTENT_KEY}, version, 0, mtime, time_ms, 0 "
+        "FROM recalled CROSS JOIN kept USING (version) WHERE true"
+    ),
+)
 
 LAYOUTS = {
     RELEASE_0_5: Layout(
@@ -25,7 +53,11 @@ LAYOUTS = {
             "CREATE INDEX unrenamed_by_due ON unrenamed (due_ms)",
             "CREATE TRIGGER unrenamed_left AFTER DELETE ON dentries BEGIN "
             "DELETE FROM unrenamed WHERE parent = old.parent AND name = old.name; END",
+            *_EXCLUSIONS,
         ),
-        [Table("unrenamed", "parent, name", is_configuration=False, is_rehearsed=False)],
+        [
+            Table("unrenamed", "parent, name", is_configuration=False, is_rehearsed=False),
+            Table("exclusions", "origin, path, content, version, inode", is_configuration=False, is_rehearsed=False),
+        ],
     ),
 }

@@ -31,6 +31,7 @@ UNRELATED = columns("""
     backup_targets name settings owner good_snapshot errors damaged; certificates name;
     connection_uses name purpose; connections name spec; deliveries temporary; departures selector;
     destinations name result paused_by;
+    exclusions content path;
     digest_cursors name key1 key2 key3 key4; downloads progress; events progress destination awaits records hold;
     expectation_progress name names label; expectations name; folders name; gateways name pool;
     grants folder at rights; former_subdirectories folder subdirectory;
