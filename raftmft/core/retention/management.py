@@ -27,7 +27,7 @@ MAX_POLICIES = 50_000
 MAX_HOLDS = 20_000
 MAX_POLICIES_BELOW_13 = 5000
 MAX_HOLDS_BELOW_13 = 1000
-_IS_CONFIGURED = "holds OR expire_s OR versions OR trash_s OR max_kept_bytes OR write_once_s"
+IS_CONFIGURED = "holds OR expire_s OR versions OR trash_s OR max_kept_bytes OR write_once_s"
 """From feature level 13, a tree that only has trash does not count toward MAX_POLICIES, because rules create those."""
 
 
@@ -161,7 +161,7 @@ class Retention:
         is_level_13 = self.policies.is_level_13
         if policy is not None and (not is_level_13 or policy.holds or policy.terms != OFF):
             return policy
-        counted, most = (_IS_CONFIGURED, MAX_POLICIES) if is_level_13 else ("1", MAX_POLICIES_BELOW_13)
+        counted, most = (IS_CONFIGURED, MAX_POLICIES) if is_level_13 else ("1", MAX_POLICIES_BELOW_13)
         if self.policies.count() >= most and self._rows(f"SELECT count(*) FROM policies WHERE {counted}")[0][0] >= most:
             raise Refuse(Code.LIMIT, f"{most} homes and folders have a policy or hold already; remove some")
         return policy or TreePolicy(tree, path, self.policies.clock_ms() - self._state.stamp_ms)

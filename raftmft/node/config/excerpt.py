@@ -71,12 +71,13 @@ def is_near_a_limit(db: sqlite3.Connection, keys: Iterable[tuple[str, bytes, byt
         "connections": connections.MAX_CONNECTIONS,
         "pull_jobs": jobs.MAX_JOBS,
         "expectations": expectations.MAX_EXPECTATIONS,
-        "policies": retention.MAX_POLICIES,
         "bans": bans.MAX_BANS,
     }
-    if any(
-        db.execute(f"SELECT count(*) FROM {table}").fetchone()[0] + MAX_STEPS > limit for table, limit in totals.items()
-    ):
+    if any(_is_near(db, table, limit) for table, limit in totals.items()):
+        return True
+    # The first count is cheap, but it includes the trees that have only the default trash.
+    most = retention.MAX_POLICIES
+    if _is_near(db, "policies", most) and _is_near(db, f"policies WHERE {retention.IS_CONFIGURED}", most):
         return True
     alike = {"rule": rules.MAX_ALIKE, "expectation": expectation_store.MAX_ALIKE, "job": jobs.MAX_JOBS_PER_CONNECTION}
     # A scope of one part has no limit.
@@ -88,3 +89,7 @@ def is_near_a_limit(db: sqlite3.Connection, keys: Iterable[tuple[str, bytes, byt
         for kind, scope, prefix in keys
         if kind in alike and b"\0" in scope
     )
+
+
+def _is_near(db: sqlite3.Connection, rows: str, limit: int) -> bool:
+    return bool(db.execute(f"SELECT count(*) FROM {rows}").fetchone()[0] + MAX_STEPS > limit)

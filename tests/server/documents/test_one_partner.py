@@ -87,3 +87,12 @@ async def test_a_change_of_a_group_reports_the_unlisted_job_that_it_stops(tmp_pa
     await apply(site := Cluster(tmp_path), partners(0, 1))
     (loss,) = (await apply(site, {"groups": {"p00001": {}}}))["losses"]
     assert "Job p00001 stops" in loss
+
+
+@pytest.mark.parametrize(("policies", "is_near"), [(0, False), (FEW, True)])
+async def test_default_trashes_do_not_count_toward_the_limit_of_policies(tmp_path, monkeypatch, policies, is_near):
+    monkeypatch.setattr(excerpt.retention, "MAX_POLICIES", excerpt.MAX_STEPS + FEW - 1)
+    folders = {f"f{number}": {} for number in range(FEW)}
+    retention = {f"/:f{number}": {"versions": 1} for number in range(policies)}
+    await apply(site := Cluster(tmp_path), {"folders": folders, "retention": retention})
+    assert excerpt.is_near_a_limit(site.machine._db, ()) == is_near
