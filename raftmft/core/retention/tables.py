@@ -112,6 +112,11 @@ _LEVEL_16 = (
     # A copy of a file that was rewritten in quick succession. Such copies are the first to give way to uploads.
     "ALTER TABLE kept ADD COLUMN is_surplus INTEGER NOT NULL DEFAULT 0",
     "CREATE INDEX kept_surplus ON kept (tree, gone_ms) WHERE is_surplus",
+    # The file that had the content, or 0. Unlike `file`, it stays in the trash, so a move differs from a deletion.
+    "ALTER TABLE kept ADD COLUMN inode INTEGER NOT NULL DEFAULT 0",
+    "CREATE INDEX kept_by_inode ON kept (inode, at)",
+    # The only user who may see the row, or 0 for none. With NULL, the rights at its path decide.
+    "ALTER TABLE kept ADD COLUMN only_for INTEGER",
 )
 
 LAYOUTS = {

@@ -51,6 +51,7 @@ _TO_KEEP = (
 _KEPT = "version, tree, file, path, at, time_ms, gone_ms, maker, mode, mtime, digest, size, depth, ids"
 _KEEP_AT_LEVEL_5 = f"INSERT INTO kept ({_KEPT}) VALUES ({', '.join('?' * 14)})"
 _KEEP = f"INSERT INTO kept ({_KEPT}, author) VALUES ({', '.join('?' * 15)})"
+_KEEP_WITH_INODE = f"INSERT INTO kept ({_KEPT}, author, inode) VALUES ({', '.join('?' * 15)}, ?3)"
 _BEGIN_AGE = "INSERT OR REPLACE INTO ages (file, tree, since_ms, turn_ms)"
 
 
@@ -267,6 +268,11 @@ class RetentionGate:
         self._keep(policy, files, now)
         self._leave(files, now)
 
+    def hide(self, file: int, *, sender: int = 0) -> None:
+        """Hides the kept content of a file that the server has taken away, except from a `sender` who created it."""
+        if self.policies.is_level_16:
+            self._rows("UPDATE kept SET only_for = iif(maker = ?1, ?1, 0) WHERE inode = ?2", sender, file)
+
     def named(self, file: int, parent: int, name: bytes) -> None:
         """Handles a new name of a file. The most recent trash of that path becomes the file's versions."""
         policy = self.arrived(file, parent)
@@ -350,7 +356,8 @@ class RetentionGate:
             records.append((path, size, digest, f"{KEPT_VERSION}{version}"))
         if not rows:
             return
-        state.db.executemany(_KEEP if self.policies.is_level_7 else _KEEP_AT_LEVEL_5, rows)
+        older = _KEEP if self.policies.is_level_7 else _KEEP_AT_LEVEL_5
+        state.db.executemany(_KEEP_WITH_INODE if self.policies.is_level_16 else older, rows)
         total = sum(size for _, size, _, _ in records)
         self.policies.count_kept(policy.tree, len(rows), total)
         if len(records) > MAX_RECORDED:

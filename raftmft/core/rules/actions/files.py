@@ -323,6 +323,7 @@ class FileActions:
             may_be_replaced = self._deliveries.knows_sources and sources.pushes_series(spec)
             protect_ms = period_ms(spec) if may_be_replaced else self._protect_ms(event)
             self._namespace.unlink(*source, event.file, protect_ms=protect_ms)
+            self._hide_trash(event)
             self._namespace.changed(source[0])
             self._fire("delete", facts)
 
@@ -418,6 +419,7 @@ class FileActions:
             namespace.gate.leaving(
                 tree, lambda: [(event.file, path_text((*namespace.gate.path_of(source[0]), source[1])))]
             )
+            self._hide_trash(event)
             self.admission.relocate(origins.DELIVERY, tree, namespace.tree_of(parent), event.size)
             self._state.db.execute("UPDATE inodes SET uid = ? WHERE id = ?", (namespace.tree_of(parent), event.file))
         self._inspect(event, command)
@@ -426,6 +428,11 @@ class FileActions:
         self.admission.delivered(event.file)
         self._events.set_file(event._replace(facts=_for_later_actions(facts)), command.result)
         self._fire(UPLOAD if leaves else "rename", facts, event.file)
+
+    def _hide_trash(self, event: Event) -> None:
+        """Unless a file was there to be downloaded, the trash must not offer it to others after a rule has taken it."""
+        if not self._follows_download(event):
+            self._namespace.gate.hide(event.file, sender=self._uid(event))
 
     def _follows_download(self, event: Event) -> bool:
         return self._namespace.gate.policies.is_level_13 and (

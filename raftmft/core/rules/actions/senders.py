@@ -293,6 +293,7 @@ class Senders:
         finisher = principal.uid if self._fresh.is_temporary(source.name) else 0
         sent = self._fresh.blocks.of_file(source.inode)
         size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=finisher)
+        self._namespace.gate.hide(source.inode)
         self._fresh.blocks.removed(principal, sent)
         self._namespace.changed(source.parent)
         self._record("remove", principal, source.parent, source.name, clipped(f"{FINAL_RENAME_REFUSED}: {why}"), size)
