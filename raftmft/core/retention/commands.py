@@ -11,6 +11,7 @@ from raftmft.core.command import (
     FULL_BACKUPS,
     RELEASE_0_4,
     RELEASE_0_5,
+    RELEASE_0_7,
     SAFE_TRASH,
     Command,
     Frees,
@@ -108,6 +109,13 @@ class TrashEvict(Command):
     """Purges these versions from a tree's trash early, as long as the tree exceeds its size limit. Value: {}."""
 
     tree: int
+    versions: tuple[int, ...]
+
+
+@command(1310, RELEASE_0_7)
+class TrashGiveWay(Command):
+    """Purges up to 100 versions from the default trash early, because a member needs the space. Value: {}."""
+
     versions: tuple[int, ...]
 
 

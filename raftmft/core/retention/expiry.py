@@ -85,7 +85,7 @@ class Expiry:
                 else ()
             ):
                 excess -= size
-                self._purge_one(policy, version, path, size, digest, is_early=True)
+                self.purge_one(policy, version, path, size, digest, is_early=True)
         return {}
 
     def drop(self, command: KeptDrop) -> dict[str, Any]:
@@ -241,13 +241,13 @@ class Expiry:
             if (is_early and excess <= 0) or (policy.former_trash_s and gone > policy.former_until_ms):
                 break
             excess -= size
-            self._purge_one(policy, version, path, size, digest, is_early=is_early)
+            self.purge_one(policy, version, path, size, digest, is_early=is_early)
         for version, path, gone, size, digest in self._after_former_default(policy, FILES_AT_ONCE):
             # Protected trash may turn out to be of the former default, once `_end_protection` has reached it.
             if now >= gone + policy.trash_ms and not self._rows(
                 "SELECT 1 FROM protected_trash WHERE version = ?", version
             ):
-                self._purge_one(policy, version, path, size, digest, is_early=False)
+                self.purge_one(policy, version, path, size, digest, is_early=False)
 
     def _after_former_default(self, policy: TreePolicy, most: int) -> list[Any]:
         """Returns the oldest trash from after the default was shortened. It can be due before older trash."""
@@ -263,9 +263,8 @@ class Expiry:
             else []
         )
 
-    def _purge_one(
-        self, policy: TreePolicy, version: int, path: str, size: int, digest: str, *, is_early: bool
-    ) -> None:
+    def purge_one(self, policy: TreePolicy, version: int, path: str, size: int, digest: str, *, is_early: bool) -> None:
+        """Deletes one entry of the trash, and audits that."""
         self._rows("DELETE FROM kept WHERE version = ?", version)
         self._policies.count_kept(policy.tree, -1, -size)
         self._audit.record(

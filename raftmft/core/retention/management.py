@@ -19,7 +19,9 @@ from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF, TreePolicy, period_text
 from raftmft.core.retention.expiry import Expiry
 from raftmft.core.retention.keepers import Keepers
+from raftmft.core.retention.pressure import TrashPressure
 from raftmft.core.retention.trash import TrashStore
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -52,6 +54,7 @@ class Retention:
         self.keepers = Keepers(state, self.policies, audit)
         self.trash_store = TrashStore(state, namespace, browser, partials, uploads, audit)
         self.expiry = expiry = Expiry(state, namespace, self.trash_store, audit)
+        self.pressure = TrashPressure(ClusterSettings(state), self.policies, expiry)
         self.handlers: Handlers = {
             c.RetentionSet: self._set,
             c.RetentionStep: expiry.step,
@@ -62,6 +65,7 @@ class Retention:
             c.RequestCancel: self.keepers.cancel,
             c.FileRestore: self.trash_store.restore,
             c.TrashEvict: expiry.evict,
+            c.TrashGiveWay: self.pressure.give_way,
             c.KeptDrop: expiry.drop,
         }
 

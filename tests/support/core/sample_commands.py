@@ -82,6 +82,7 @@ FULL: dict[type[c.Command], c.Command] = {
         c.PlanStart("p", 1, b"[]", "root"),
         c.PlanStep("p", True),
         c.TrashEvict(-1001, (4, 1 << 52)),
+        c.TrashGiveWay((4, 1 << 52)),
         c.TreeRecreate("user", "u", 1001, "b", "s", "root"),
         c.TreeRestored("folder", "f", -7, True, "b", "s", "root"),
         c.RuleRunBegin("r", "/ann", "root"),
