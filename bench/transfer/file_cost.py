@@ -1,8 +1,8 @@
 """Counts what a 4 KiB file, or a MiB of a large file, costs a cluster, in figures that depend little on the machine.
 
-OpenSSH's `sftp` uploads files with unique content to a new dev cluster and downloads them again. The first session uses
-a follower. Logins are not counted. Work that the cluster defers until shortly after a transfer is counted, and what the
-idle cluster spends in the same time is subtracted. All figures are per file, or per MiB with --mib:
+OpenSSH's `sftp` uploads files with unique content to a new dev cluster, downloads them again and deletes them. The first
+session uses a follower. Logins are not counted. Work that the cluster defers until shortly after a transfer is counted,
+and what the idle cluster spends in the same time is subtracted. All figures are per file, or per MiB with --mib:
 
   calls     calls of Python functions in all threads; resuming a generator or a coroutine counts as a call
   C calls   calls from Python to functions that are written in C
@@ -44,7 +44,7 @@ from tests.support.cluster.harness import Cluster, wait_for
 CALL_COUNTER = Path(servers.__file__).with_name("call_counter")
 SIZE = 4096
 WARM_UP_FILES = 16
-DEFERRED_S = {"put": 2.5, "get": 1.0}
+DEFERRED_S = {"put": 2.5, "get": 1.0, "rm": 1.0}
 """How long deferred work is awaited. The repairer checks new files after 2 s, and reads are recorded within 0.5 s."""
 COLUMNS = {
     "calls": "calls",
@@ -129,13 +129,13 @@ def counted_during(work: Callable[[], object], read: Callable[[], Counts]) -> tu
 
 
 class Transfers:
-    """Uploads and downloads sets of new files in open sessions."""
+    """Uploads, downloads and deletes sets of new files in open sessions."""
 
     def __init__(self, opened: list[Sftp], local: Path, put: str, mib: int) -> None:
         self._mib = mib
         self._opened = opened
         self._local = local
-        self._commands = {"put": put + " {0}", "get": "get {0} {0}.back"}
+        self._commands = {"put": put + " {0}", "get": "get {0} {0}.back", "rm": "rm {0}"}
         self._names: list[list[str]] = []
         self._sets = 0
 
@@ -167,7 +167,7 @@ class Transfers:
 def one_pass(
     cluster: Cluster, transfers: Transfers, options: argparse.Namespace, read: Callable[[], Counts]
 ) -> dict[str, Counts]:
-    """Returns the counts per file or MiB of "put" and "get", and the counts per second of "idle"."""
+    """Returns the counts per file or MiB of "put", "get" and "rm", and the counts per second of "idle"."""
 
     def commit_index() -> int:
         return int(cluster.status(leader)["commit_index"])

@@ -467,14 +467,14 @@ def test_ftps(tmp_path: Path) -> None:
 @pytest.mark.soak
 def test_file_cost(tmp_path: Path) -> None:
     (line,) = run("file-cost", "--nodes", "1", "--files", "50", "--profile", "3", "--dir", str(tmp_path))
-    put, get = json.loads(line)["rows"]
+    put, get, removal = json.loads(line)["rows"]
     assert put["entries"] >= 1 <= get["entries"]
     assert [(round(row["barriers"]), round(row["requests"])) for row in (put, get)] == [(1, 2), (2, 3)]
     node, *workers = put["processes"].values()
     serving_worker = max(workers, key=lambda row: row["calls"])
     assert all(
         row[column] > 0
-        for row in (put, get, node, serving_worker)
+        for row in (put, get, removal, node, serving_worker)
         for column in ("calls", "c_calls", "messages", "cpu_ms")
     )
 
