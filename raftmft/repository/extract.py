@@ -81,12 +81,13 @@ def select(
 
     Raises ConfigError if a path does not exist.
     """
+    trees = {tree.label: tree for tree in state.trees() + (state.removed_trees() if trash else [])}
     if not paths or () in paths:
-        return [ExtractionPath(tree, (), state.lookup(tree)) for tree in state.trees()]
+        return [ExtractionPath(tree, (), state.lookup(tree)) for tree in trees.values()]
     found: list[ExtractionPath] = []
     outer: Names | None = None
     for path in sorted(paths):
-        tree = state.tree(path[0].decode(errors="replace"))
+        tree = trees.get(path[0].decode(errors="replace"))
         if tree is None:
             raise ConfigError(
                 f"this snapshot has no home or shared folder {path_text(path[:1])}; write /USER/path or "

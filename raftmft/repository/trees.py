@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
 from raftmft.core.machine.database import APPLICATION_ID, FORMAT_VERSION
 from raftmft.core.manifest import Manifest
+from raftmft.core.retention.enforcement.removed_trees import IS_REMOVED
 from raftmft.core.sqlite_errors import failure
 from raftmft.repository.errors import ObjectDamaged
 
@@ -114,6 +115,11 @@ class StateTrees:
         return [Tree(name, False, uid, home) for name, uid, home in homes] + [
             Tree(name, True, number, number) for name, number in folders
         ]
+
+    def removed_trees(self) -> list[Tree]:
+        """Returns the homes and folders of which only the trash is left. Each is named by its address."""
+        rows = self._rows(f"SELECT path, tree FROM policies WHERE {IS_REMOVED} ORDER BY path")
+        return [Tree(path[1:].removeprefix(FOLDER_MARK), tree < 0, tree, 0) for path, tree in rows]
 
     def tree(self, label: str) -> Tree | None:
         """Returns the home USER or the shared folder :FOLDER, or None if there is none."""

@@ -474,8 +474,8 @@ const COMMON = {
     { after: "The old password and all sessions, keys and links have been revoked." }),
     userDisable: action("Disable", "Ends the user's sessions and blocks new logins. The user's files are kept."),
     userEnable: action("Enable", "The user can log in again."),
-    userRemove: action("Remove user", ({ name }) => `Removes ${name} and deletes the user's home directory. `
-      + "This cannot be undone."),
+    userRemove: action("Remove user", ({ name }) => `Removes ${name} and the user's home directory. `
+      + "Its files go to the trash, if it has one."),
     keyAdd: action("Add key", "Anyone who has the matching private key can log in as this user."),
     keyRemove: action("Remove key", ({ name }) => `${name} will no longer be able to log in with this key.`),
     apiKeyCreate: action("Create API key", "A program that has the key can log in to the HTTPS port as this user, "
@@ -503,7 +503,8 @@ const COMMON = {
       `The grants and limits of ${name} will no longer apply to ${user}.`),
     folderAdd: action("Add folder", "Creates a shared folder. Users cannot see it until you grant them access."),
     folderSet: edit(EDIT),
-    folderRemove: action("Remove folder", ({ name }) => `Removes ${name} and its grants. This cannot be undone.`),
+    folderRemove: action("Remove folder", ({ name }) => `Removes ${name} and its grants. `
+      + "Its files go to the trash, if it has one."),
     groupGrant: action("Grant to group", `Gives the users of a group access to this folder. ${GRANT}`),
     userGrant: action("Grant to user", `Gives a user access to this folder. ${GRANT}`),
     groupRevoke: REVOKE,
@@ -534,7 +535,7 @@ const COMMON = {
       + "them. Empty fields keep their current values.", POLICY),
     retentionLock: action("Set write-once", "Files cannot be modified or deleted until they reach the given age. "
       + "Shortening the period requires approval by two keepers.", POLICY),
-    retentionRemove: action("Remove policy", "Deletes the versions and trash that this policy has kept. "
+    retentionRemove: action("Remove policy", "Ends this policy and its versions. The default trash then applies. "
       + "Removing a write-once policy requires approval by two keepers."),
     keepersSet: action("Set keepers", "Keepers are the only administrators who can release a legal hold or shorten a "
       + "write-once period. Two of them must approve each such change.", {
@@ -548,7 +549,7 @@ const COMMON = {
     versionDrop: action("Give up", "Removes the entry of this lost version or deleted file. A backup may still have "
       + "its content, until its snapshots are pruned."),
     fileRestore: action("Restore", "Restores a deleted file or a previous version.", {
-      hints: { to: "Leave empty to restore it to its original path." } }),
+      hints: { to: "A path, or a home or folder like /acme. Leave empty for the original path." } }),
 
     // rules and inspection
     ruleRemove: action("Remove rule", "A rule can be removed only after all of its events are done or dropped."),

@@ -90,7 +90,7 @@ def set_folder(client: Client, output: str, name: str, **terms: Any) -> None:
 
 @folder.command(cls=PreviewedCommand, epilog="Example: raftmft folder remove inbox")
 @click.argument("name")
-@click.option("--force", is_flag=True, help="Also delete its files, versions and trash.")
+@click.option("--force", is_flag=True, help="Also remove its files, which go to the trash.")
 def remove(client: Client, output: str, preview: Preview, name: str, force: bool) -> None:
     """Remove a shared folder and its grants.
 
@@ -100,7 +100,7 @@ def remove(client: Client, output: str, preview: Preview, name: str, force: bool
     preview.confirm("folder remove", f"Remove folder {name}?", name=name, force=force)
     with progress("removing"):
         value = client.call("DELETE", path, timeout_s=REMOVAL_TIMEOUT_S)
-    say(output, value, f"folder {name} removed")
+    say(output, value, "\n".join([f"folder {name} removed", *value["trash"]]))
 
 
 @folder.command(

@@ -206,7 +206,7 @@ def _change(client: Client, output: str, name: str, body: dict[str, Any], done: 
 @user.command(cls=PreviewedCommand, epilog="Example: raftmft user remove acme --yes")
 @click.argument("name")
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
-    """Remove a user, its home and all files in it.
+    """Remove a user, and move its files to the trash.
 
     NAME is the user. The command always asks for confirmation unless --yes is given. Its preview lists what will still
     refer to the name, and warns of privately received files.
@@ -214,7 +214,7 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     preview.confirm("user remove", f"Remove user {name} and all its files?", always_ask=True, name=name)
     with progress("removing"):
         value = client.call("DELETE", f"/api/v1/users/{quote(name, safe='')}", timeout_s=REMOVAL_TIMEOUT_S)
-    say(output, value, f"user {name} removed")
+    say(output, value, "\n".join([f"user {name} removed", *value["trash"]]))
 
 
 @user.group(epilog="Example: raftmft user key add acme acme.pub")

@@ -53,6 +53,10 @@ class Conflict(RaftmftError):
     """The request conflicts with the current state."""
 
 
+class Exists(Conflict):
+    """The resource exists already."""
+
+
 class NeedsConfirmation(RaftmftError):
     """The node has not made a change, because of its consequences. `review` is the node's answer."""
 
@@ -305,6 +309,8 @@ def _error(status: int, data: bytes) -> RaftmftError:
         code = ""
     if code == UNCONFIRMED:
         return NeedsConfirmation(table)
+    if code == "exists":
+        return Exists(text)
     if code == "no_quorum":
         return NoQuorum(text)
     if code == "unknown":

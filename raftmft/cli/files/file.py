@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import click
 
 from raftmft.cli.backup.recreation import restore_removed_folder
 from raftmft.cli.cluster import check
-from raftmft.cli.common.client import Client, Conflict, NodeGroup
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Moment, as_text
 from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, say, size_text
 from raftmft.cli.files.importing import import_files
 from raftmft.cli.files.recall import move, remove
+from raftmft.cli.files.trash import describe_tree, restore_all
 from raftmft.cli.retention.file_restore import restore_as_of
 from raftmft.text.display import counted
 
 _KEPT_COLUMNS = ("version", "state", "since", "size", "path")
-_PRIVATE_PATH = re.compile(r"/[^:/]+/\.raftmft-sendings/\d+/")
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
@@ -163,9 +162,11 @@ def versions(client: Client, output: str, path: str) -> None:
 def trash(client: Client, output: str, path: str) -> None:
     """List the files in the trash.
 
-    Lists the trash at and below PATH, which is a home (/USER), a shared folder (/:FOLDER) or a path in one.
+    Lists the trash at and below PATH, which is a home (/USER), a shared folder (/:FOLDER) or a path in one. The
+    trash of a removed user or folder has a path like /acme:removed:17, and is restored with --to.
     """
     _print_kept(output, _all(client, "trash", "version", path=as_text(path)))
+    describe_tree(client, as_text(path))
 
 
 @file.command(cls=PreviewedCommand, epilog="Example: raftmft file drop 4711")
@@ -208,19 +209,24 @@ def drop(client: Client, output: str, preview: Preview, version: int) -> None:
     "before --as-of.",
 )
 @click.option("--snapshot", metavar="ID", help="With --from, restore from this snapshot.")
-@click.option("--to", metavar="PATH", default="", help="Restore to this path instead.")
+@click.option(
+    "--to",
+    metavar="PATH",
+    default="",
+    help="Restore to this path instead. In a whole home or folder, a file keeps its path.",
+)
 @click.option(
     "--overwrite",
     is_flag=True,
-    help="Replace an existing file. The replaced file is kept if the retention policy keeps versions or "
-    "trash. With --as-of or --from, this is needed only if it would not be kept, or exists at --to.",
+    help="Replace an existing file, which goes to the trash if there is one. "
+    "With --as-of or --from, this is needed only if it would not be kept, or exists at --to.",
 )
 @click.option(
     "--all",
     "every",
     is_flag=True,
-    help="With --as-of or --from, restore a whole directory, home or folder. Otherwise, restore every file "
-    "in the trash below PATH whose path is not in use.",
+    help="With --as-of or --from, restore a whole directory, home or folder. Otherwise, restore every "
+    "deleted file below PATH whose path is not in use.",
 )
 @click.option(
     "--removed",
@@ -269,6 +275,7 @@ def restore(
     if removed and (as_of or backup or not every):
         raise click.UsageError("--removed needs --all, and cannot be combined with --as-of or --from.")
     if not (as_of or backup):
+        path, to = as_text(path), as_text(to)
         _restore_kept(client, output, preview, path, version, to, overwrite=overwrite, every=every, removed=removed)
         return
     if version:
@@ -300,63 +307,17 @@ def _restore_kept(
     every: bool,
     removed: bool,
 ) -> None:
-    def bring(where: str) -> Any:
-        return client.call(
-            "POST",
-            "/api/v1/file/restore",
-            {"path": where, "version": version or 0, "to": as_text(to), "overwrite": overwrite},
-        )
-
-    if every and (version or to or overwrite):
+    if every and (version or overwrite):
         raise click.UsageError(
-            "--all cannot be combined with --version, --to or --overwrite, unless --as-of or --from is given."
+            "--all cannot be combined with --version or --overwrite, unless --as-of or --from is given."
         )
-    preview.confirm("file restore", "Replace the file?", path=as_text(path), to=as_text(to), overwrite=overwrite)
-    if not every:
-        done = bring(as_text(path))
-        say(output, done, f"version {done['version']} is restored as {done['path']}")
+    preview.confirm("file restore", "Replace the file?", path=path, to=to, overwrite=overwrite)
+    if every:
+        restore_all(client, output, path, to, _all(client, "trash", "version", path=path), recalled=removed)
         return
-    rows = _all(client, "trash", "version", path=as_text(path))
-    latest = {row["path"]: row for row in sorted(rows, key=lambda row: row["index"]) if not row["replaced"]}
-    free = {where for where, row in latest.items() if bool(row.get("removed_by")) == removed}
-    if not removed and (skipped := len(latest) - len(free)):
-        click.echo(
-            f"Note: --all skips {counted(skipped, 'file')} that an administrator has removed or moved. To "
-            "restore those, add --removed.",
-            err=True,
-        )
-    if private := set(filter(_PRIVATE_PATH.match, free)):
-        free -= private
-        click.echo(
-            f"Note: --all skips {counted(len(private), 'file')} of private requests. See raftmft file trash, "
-            "and restore each with --to.",
-            err=True,
-        )
-    if any(row["replaced"] for row in rows) or _keeps_versions(client, as_text(path)):
-        click.echo(
-            "Note: --all skips overwritten files, and restores the last content of deleted ones. To go back to "
-            "a point in time, add --as-of TIME.",
-            err=True,
-        )
-    restored = []
-    errors = []
-    for where in sorted(free):
-        try:
-            restored.append(bring(where))
-        except Conflict as error:  # one lost file must not keep the others in the trash
-            errors.append(error)
-    if errors:
-        raise Conflict(f"{len(errors)} of {counted(len(free), 'file')} not restored: {errors[0]}")
-    say(output, restored, f"{counted(len(free), 'file')} restored")
-
-
-def _keeps_versions(client: Client, path: str) -> bool:
-    """Returns whether the path's tree may have overwritten files that its trash does not show."""
-    tree = "/" + path.removeprefix("/").partition("/")[0]
-    return any(
-        one["path"] == tree and one["versions"] and one["kept_files"]
-        for one in client.get("/api/v1/retention")["policies"]
-    )
+    body = {"path": path, "version": version or 0, "to": to, "overwrite": overwrite}
+    done = client.call("POST", "/api/v1/file/restore", body)
+    say(output, done, f"version {done['version']} is restored as {done['path']}")
 
 
 def _list_blocked_symlinks(client: Client, output: str) -> None:

@@ -13,6 +13,7 @@ from raftmft.cli.common.inputs import Duration, ParsedType, Size, as_text
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, say, size_text
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
 from raftmft.text.amounts import unambiguous
+from raftmft.text.display import counted
 
 ROUTE = "/api/v1/retention"
 WAITS = "requested, but nothing has changed yet: a second keeper must run the same command within 7 days"
@@ -102,9 +103,11 @@ def set_policy(
 def list_policies(client: Client, output: str) -> None:
     """List the retention policies and the space they use.
 
-    To see why files are overdue, run 'raftmft audit query --kind retention'.
+    A path like /acme:removed:17 is the trash of a removed user or folder. To see why files are overdue, run
+    'raftmft audit query --kind retention'.
     """
-    found = client.get(ROUTE)["policies"]
+    answer = client.get(ROUTE)
+    found = answer["policies"]
     exit_if_json(output, found)
     print_table(
         ("path", "expiry", "versions", "trash", "write-once", "holds", "kept", "overdue"),
@@ -123,6 +126,11 @@ def list_policies(client: Client, output: str) -> None:
             for one in found
         ],
     )
+    if (others := answer["unlisted"])["trees"]:
+        click.echo(
+            f"Without a policy: {counted(others['trees'], 'home or folder', 'homes and folders')}, with "
+            f"{counted(others['kept_files'], 'file')} ({size_text(others['kept_bytes'])}) in the trash."
+        )
 
 
 def _trash_text(policy: dict[str, Any]) -> str:
@@ -134,9 +142,9 @@ def _trash_text(policy: dict[str, Any]) -> str:
 @retention.command(cls=PreviewedCommand, epilog="Example: raftmft retention remove /:inbox")
 @click.argument("path", type=as_text)
 def remove(client: Client, output: str, preview: Preview, path: str) -> None:
-    """Remove a retention policy with its versions and trash.
+    """Remove a retention policy with its versions.
 
-    PATH is /:FOLDER or /USER. Removing a write-once policy requires two keepers.
+    PATH is /:FOLDER or /USER. The default trash then applies. Removing a write-once policy requires two keepers.
     """
     preview.confirm("retention remove", f"Remove the policy of {path}?", path=path)
     _tell(output, client.call("DELETE", f"{ROUTE}?{urlencode({'path': path})}"), f"the policy of {path} is removed")

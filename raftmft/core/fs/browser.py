@@ -77,6 +77,14 @@ class Label:
         return f"/{self.user}{self.path}" + ("" if self.what == "file" else f" ({self.what})")
 
 
+def names_in(text: str) -> Path:
+    """Returns the names of a path that is escaped as in the audit log. Raises Refuse if it is malformed."""
+    try:
+        return tuple(bytes_of(name) for name in text.split("/") if name)
+    except ValueError:
+        raise Refuse(Code.INVALID, _STRAY_BACKSLASH.text) from None
+
+
 class FileBrowser:
     """Answers the queries of `raftmft file` and `raftmft check`."""
 
@@ -199,10 +207,7 @@ class FileBrowser:
         tree, _, text = where.removeprefix("/").partition("/")
         if isinstance(view := self._view(tree), Rejection):
             raise Refuse(view.code, f"{view.text}; a path begins with /USER or /:FOLDER")
-        try:
-            return f"/{tree}", view, tuple(bytes_of(name) for name in text.split("/") if name)
-        except ValueError:
-            raise Refuse(Code.INVALID, _STRAY_BACKSLASH.text) from None
+        return f"/{tree}", view, names_in(text)
 
     def location(self, parent: int, name: bytes) -> str | None:
         """Returns the path of a directory entry, or None if it is nested too deeply to have one."""

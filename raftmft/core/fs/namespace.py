@@ -35,7 +35,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, path_text, text_of
 from raftmft.core.outcome import NO_SUCH_FILE, Code, Rejection
 from raftmft.core.retention.enforcement.gate import RetentionGate
-from raftmft.core.retention.removed_trees import RemovedTrees
+from raftmft.core.retention.enforcement.removed_trees import RemovedTrees
 from raftmft.core.state import Refuse, State
 
 DIRECTORY = 0
@@ -585,20 +585,6 @@ class Namespace:
         uid = self._state.next_uid
         self._state.next_uid = self._state.next_uid + 1
         return self.add_inode(DIRECTORY, DIRECTORY_MODE, uid if is_home else -uid, uid, inode=-uid)
-
-    def remove_tree(self, root: int) -> None:
-        """Removes a tree with everything in it. Takes about 4 microseconds per name. Raises Protected."""
-        self.removed_trees.removing_tree(root)
-        db = self._state.db
-        tree = self.tree_of(root)
-        inodes = db.execute(
-            "WITH RECURSIVE tree(id) AS (SELECT ? UNION ALL SELECT d.inode FROM tree JOIN dentries d "
-            "ON d.parent = tree.id) SELECT id FROM tree",
-            (root,),
-        ).fetchall()
-        for table, column in (("inodes", "id"), ("dentries", "parent"), ("partials", "parent")):
-            db.executemany(f"DELETE FROM {table} WHERE {column} = ?", inodes)
-        self.directories.forget(tree)
 
     def add_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
         """Adds a directory entry for an inode. The name must be free."""

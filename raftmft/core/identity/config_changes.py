@@ -51,6 +51,8 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
 
 MAX_COUNTED = 10_000
+ROWS_PER_KEPT_NAME = 3
+"""A file that goes to the trash also adds an entry there, and an audit record."""
 _OF_ACCOUNT = {*COLUMNS, "keys"}
 
 
@@ -113,16 +115,15 @@ class ConfigChanges:
         return self._ended
 
     def names_removed(self, change: Change) -> int:
-        """Returns about how many names and kept versions the removal of a user or folder would delete."""
+        """Returns about how many names and kept versions the removal of a user or folder would delete or change."""
         if change.kind not in (USER, FOLDER) or not self._catalog.has(change.kind, change.name):
             return 0
         tree = self._namespace.tree_of(self._root(change.kind, change.name))
         policy = self._namespace.gate.policies.get(tree)
-        return (
-            self._catalog.stored(change.kind, change.name)[0]
-            + self._namespace.directories.count(tree)
-            + (policy.kept_files if policy else 0)
-        )
+        names = self._catalog.stored(change.kind, change.name)[0] + self._namespace.directories.count(tree)
+        if policy is None:
+            return names
+        return names * (ROWS_PER_KEPT_NAME if self._catalog.level >= RELEASE_0_7 else 1) + policy.kept_files
 
     def empty(self, change: Change, actor: str) -> tuple[bool, list[int]]:
         """Runs one step of emptying the tree that `change` will remove, after the same checks as for the removal.
@@ -349,7 +350,7 @@ class ConfigChanges:
             self._ended += self._users.remove(name, actor)["sessions"]
             return
         if kind == FOLDER:
-            self._namespace.remove_tree(self._root(kind, name))
+            self._removal.remove(self._root(kind, name))
             db.execute("DELETE FROM grants WHERE folder = ?", (name,))
             db.execute("DELETE FROM folders WHERE name = ?", (name,))
         if kind == GROUP:

@@ -15,6 +15,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.tree_removal import TreeRemoval
 from raftmft.core.identity.access import removed_senders
 from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.access.fields import EMAIL, USER, Fields
@@ -103,6 +104,7 @@ class Users:
         self, state: State, namespace: Namespace, partials: Partials, sessions: Sessions, audit: AuditWriter
     ) -> None:
         self._partials = partials
+        self._removal = TreeRemoval(state, namespace, partials)
         self.names = AccountNames(state, namespace.profiles.catalog)
         self.withdrawals = Withdrawals(state, namespace.profiles.catalog)
         self.forget_api_keys: Callable[[int], None] = lambda uid: None
@@ -233,7 +235,7 @@ class Users:
         removed_senders.remember(self._state, self._namespace.profiles, user.name)
         remember_groups(self._namespace.profiles.catalog, user.name)
         self._partials.drop_all(uid=user.uid)
-        self._namespace.remove_tree(user.home)
+        self._removal.remove(user.home)
         for table in ("user_keys", "totp", "users"):
             db.execute(f"DELETE FROM {table} WHERE uid = ?", (user.uid,))
         profiles = self._namespace.profiles

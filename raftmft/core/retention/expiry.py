@@ -348,4 +348,5 @@ def _excess(policy: TreePolicy) -> int:
 
 
 def _is_over(policy: TreePolicy) -> bool:
-    return not policy.holds and not policy.kept_files and policy.terms == OFF and not policy.default_trash_s
+    expects_trash = policy.default_trash_s and not policy.is_removed
+    return not policy.holds and not policy.kept_files and policy.terms == OFF and not expects_trash

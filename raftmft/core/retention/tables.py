@@ -117,6 +117,9 @@ _LEVEL_16 = (
     "CREATE INDEX kept_by_inode ON kept (inode, at)",
     # The only user who may see the row, or 0 for none. With NULL, the rights at its path decide.
     "ALTER TABLE kept ADD COLUMN only_for INTEGER",
+    # See enforcement/removed_trees.py.
+    "ALTER TABLE kept ADD COLUMN left_with_tree INTEGER NOT NULL DEFAULT 0",
+    "CREATE INDEX policies_removed ON policies (path) WHERE instr(path, ':removed:')",
 )
 
 LAYOUTS = {

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import RESTORED
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_5, Path
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Version, VersionSource
-from raftmft.core.fs.browser import FileBrowser
+from raftmft.core.fs.browser import FileBrowser, names_in
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, FILE, Namespace, not_a_directory
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
@@ -21,6 +21,7 @@ from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention.commands import FileRestore
 from raftmft.core.retention.enforcement.policies import TreePolicy
+from raftmft.core.retention.enforcement.removed_trees import restore_advice
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -29,6 +30,11 @@ FIRST_DIRECTORY = 1 << 52
 """One log entry can create many directories here, so their IDs come from a counter that starts above any Raft index."""
 ORDERS = {"path": "path COLLATE NOCASE", "version": "version", "since": "time_ms", "size": "size"}
 _SHOWN = ("version", "path", "file", "at", "time_ms", "size", "digest")
+_CAUSE = """SELECT CASE WHEN left_with_tree THEN 'removed'
+    WHEN EXISTS (SELECT 1 FROM inodes i WHERE id = k.inode AND nlink AND (uid = k.tree OR i.ids = k.ids))
+        OR k.inode AND EXISTS (SELECT 1 FROM kept WHERE inode = k.inode AND at > k.at AND +tree = k.tree)
+    THEN 'superseded' END FROM kept k WHERE version = ?"""
+"""Content is superseded if its file lived on in the tree, or still has that content in another one."""
 
 
 def recall_of(namespace: Namespace, version: int) -> tuple[str, str] | None:
@@ -37,6 +43,15 @@ def recall_of(namespace: Namespace, version: int) -> tuple[str, str] | None:
         return None
     rows = namespace.gate.policies.rows("SELECT actor, reason FROM recalled WHERE version = ?", version)
     return rows[0] if rows else None
+
+
+class TrashLocation(NamedTuple):
+    """A path in a tree. `root` is like /acme or, for a removed tree, its address; then there is no `view`."""
+
+    root: str
+    tree: int
+    names: Path
+    view: View | None
 
 
 class TrashStore:
@@ -63,23 +78,50 @@ class TrashStore:
         self.on_replace: Callable[[int], object] = lambda file: None
         """Is called before an administrator's restore replaces a file."""
 
+    def locate(self, where: str) -> TrashLocation:
+        """Like `FileBrowser.locate`, but also finds the trash of a removed home or folder. Raises Refuse.
+
+        That has an address like /acme:removed:17. While nobody has the name, /acme means the one that was removed last.
+        `file erase` can address a removed tree with this; `RemovedTrees.named` returns all that had a name.
+        """
+        try:
+            root, view, names = self._locate(where)
+        except Refuse:
+            name, _, text = where.removeprefix("/").partition("/")
+            if not (removed := self._namespace.removed_trees.named(f"/{name}")):
+                raise
+            return TrashLocation(removed[0].path, removed[0].tree, names_in(text), None)
+        return TrashLocation(root, view.uid, names, view)
+
+    def destination(self, where: str, to: str) -> str:
+        """Returns the `to` of a FileRestore. In a whole home or folder, the file keeps its path. Raises Refuse.
+
+        A removed tree needs `to`, because a later holder of its name may be someone else.
+        """
+        source = self.locate(where)
+        if not to and source.view is None:
+            raise Refuse(Code.INVALID, f"its home or folder was removed, so give --to. {restore_advice(source.root)}")
+        root, _, names = self._locate(to or where)
+        return root + path_text(source.names) if to and not names else to
+
     def kept(
         self, where: str, *, trash: bool, after: int, limit: int, contains: str = "", sort: str = "", offset: int = 0
     ) -> list[dict[str, Any]] | Rejection:
         """Lists the kept content of one file or, with `trash`, the trash at and below a path, ordered by version.
 
         `contains` selects items by their path, and `sort` is a key of ORDERS. In each item, "replaced" is True if
-        something currently exists at its path.
+        something currently exists at its path, and "cause" is "deleted", "removed" (with its tree), "superseded" or
+        "temporary" (deleted under a temporary name).
         """
         try:
-            tree, view, names = self._locate(where)
+            location = self.locate(where)
         except Refuse as refusal:
             return refusal.rejection
-        below = path_text(names).rstrip("/") + "/"
+        below = path_text(location.names).rstrip("/") + "/"
         which, values = (
-            ("tree = ? AND +file = 0 AND instr(path || '/', ?) = 1", (view.uid, below))
+            ("tree = ? AND +file = 0 AND instr(path || '/', ?) = 1", (location.tree, below))
             if trash
-            else self._of_file(view, names)
+            else self._of_file(location)
         )
         rows = [
             dict(zip(_SHOWN, row, strict=True))
@@ -95,18 +137,21 @@ class TrashStore:
         ]
         for row in rows:
             row["removed_by"], row["reason"] = recall_of(self._namespace, row["version"]) or (None, "")
-        return [
-            {**row, "path": tree + row["path"], "replaced": bool(self.inode_at(*self._locate(tree + row["path"])[1:]))}
-            for row in rows
-        ]
+            names = names_in(row["path"])
+            row["replaced"] = bool(self.inode_at(location.view, names))
+            row["cause"] = self._cause(row["version"], names[-1])
+            row["path"] = location.root + row["path"]
+        return rows
 
     def content_of(self, version: int) -> Manifest | None:
         """Returns the content of a version or trash entry, or None if there is none with this number."""
         rows = self._rows("SELECT size, depth, ids FROM kept WHERE version = ?", version)
         return Manifest(*rows[0]) if rows else None
 
-    def inode_at(self, view: View, names: Path) -> int:
+    def inode_at(self, view: View | None, names: Path) -> int:
         """Returns the inode at a path of a tree, or 0 if there is none."""
+        if view is None:
+            return 0
         inode = view.home
         for name in names:
             inode, _ = self._namespace.lookup(inode, name) or (0, None)
@@ -116,9 +161,9 @@ class TrashStore:
     def restore(self, command: FileRestore) -> dict[str, Any]:
         """Creates a new file with the content and attributes of a kept version. That version remains kept."""
         namespace = self._namespace
-        tree, view, names = self._locate(command.path)
-        source = tree + path_text(names)
-        which, values = self._of_file(view, names)
+        location = self.locate(command.path)
+        source = location.root + path_text(location.names)
+        which, values = self._of_file(location)
         rows = self._rows(
             f"SELECT version, maker, mode, mtime, size, depth, ids, digest FROM kept WHERE {which} AND "
             "? IN (0, version) ORDER BY at DESC, version DESC LIMIT 1",
@@ -214,11 +259,16 @@ class TrashStore:
                 outcome="archived",
             )
 
-    def _of_file(self, view: View, names: Path) -> tuple[str, tuple[Any, ...]]:
+    def _cause(self, version: int, name: bytes) -> str:
+        if self._policies.is_level_16 and (cause := self._rows(_CAUSE, version)[0][0]):
+            return str(cause)
+        return "temporary" if self._namespace.fresh.is_temporary(name) else "deleted"
+
+    def _of_file(self, location: TrashLocation) -> tuple[str, tuple[Any, ...]]:
         return (
             "version IN (SELECT version FROM kept WHERE tree = ? AND path = ? UNION SELECT version FROM kept "
             "WHERE file = ? AND file > 0)",
-            (view.uid, path_text(names), self.inode_at(view, names)),
+            (location.tree, path_text(location.names), self.inode_at(location.view, location.names)),
         )
 
     def _make_parent(self, view: View, path: Path, maker: int) -> int:

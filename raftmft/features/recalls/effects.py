@@ -10,6 +10,7 @@ from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK
 from raftmft.core.names import path_text
 from raftmft.core.recalls.queries import RESTORABLE_DAYS, RecallQueries
 from raftmft.core.recalls.unrenamed import finished_name
+from raftmft.core.retention.enforcement.policies import REMOVED_MARK
 from raftmft.core.retention.tables import SYNTHETIC_VERSION
 from raftmft.core.retention.trash import recall_of
 from raftmft.core.rules import holds
@@ -169,6 +170,7 @@ class Effects:
             for version, tree, file, path, ids, digest in rows
             if (ids in contents or digest in contents)
             and file not in inodes
+            and REMOVED_MARK not in view.policies.path_of(tree)
             and not recall_of(view.fs.namespace, version)
         }
         if others := {f"{quote(path)} --version {version}" for path, version in same if path not in paths}:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -11,6 +12,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF, TreePolicy
+from raftmft.core.retention.enforcement.removed_trees import IS_REMOVED, former_path
 from raftmft.core.retention.expiry import no_version
 from raftmft.core.retention.trash import ORDERS
 from raftmft.core.state import Refuse
@@ -34,13 +36,17 @@ POLICY = {
     "path": str,
     **{term: type(off) for term, off in OFF.items()},
     **dict.fromkeys(("holds", "kept_files", "kept_bytes", "overdue", "default_trash_s"), int),
+    "removed": bool,
 }
+UNLISTED = dict.fromkeys(("trees", "kept_files", "kept_bytes"), int)
+TREE_OF_TRASH = {"trash_s": int, "versions": int, "removed": bool, "namesakes": [str]}
 HOLD = dict.fromkeys(("name", "path", "reason", "by", "since"), str)
 REQUEST = {"id": int, "what": str, "by": str, "since": str}
 KEPT = {
     "version": int,
     "path": str,
     "state": str,
+    "cause": str,
     "index": int,
     "since": str,
     "size": int,
@@ -60,9 +66,10 @@ _PAGE = (
     *sort_fields(ORDERS),
 )
 _HAS_TERMS = " OR ".join(f"{term} != {value!r}" for term, value in OFF.items())
+_IS_LISTED = f"holds OR {_HAS_TERMS} OR {IS_REMOVED}"
 _POLICIES = PagedList(
     "policies",
-    f"(SELECT * FROM policies WHERE holds OR {_HAS_TERMS})",
+    f"(SELECT * FROM policies WHERE {_IS_LISTED})",
     {"kept_bytes": "kept_bytes"},
     key="path",
 )
@@ -86,9 +93,9 @@ class RetentionApi:
             ApiOperation(
                 "GET",
                 top,
-                "List the retention policies",
+                "List the retention policies and removed trees; `unlisted` sums up the other trees",
                 self._policies,
-                {"policies": [POLICY]},
+                {"policies": [POLICY], "unlisted": UNLISTED},
                 query=_POLICIES.fields,
             ),
             ApiOperation(
@@ -103,7 +110,7 @@ class RetentionApi:
             ApiOperation(
                 "DELETE",
                 top,
-                "Remove a retention policy, and delete its former versions and trash",
+                "Remove a retention policy; the default trash then applies",
                 self._remove,
                 DONE,
                 query=(TREE,),
@@ -188,9 +195,9 @@ class RetentionApi:
             ApiOperation(
                 "GET",
                 f"{V1}/trash",
-                "List the files in the trash at and below a path",
-                partial(self._kept, "trash"),
-                {"trash": [KEPT]},
+                "List the files in the trash at and below a path; `namesakes` are removed trees of that name",
+                self._trash,
+                {"trash": [KEPT], "tree": TREE_OF_TRASH},
                 query=_PAGE,
             ),
             ApiOperation(
@@ -215,6 +222,10 @@ class RetentionApi:
     async def _restore(self, call: Call) -> Any:
         await self._epoch.barrier()
         command = c.FileRestore(**call.body, actor=call.actor)
+        try:
+            command = replace(command, to=self._retention.trash_store.destination(command.path, command.to))
+        except Refuse as refusal:
+            raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
         return await self._epoch.value(await checked_restore(self._machine, self._presence, command))
 
     async def _drop(self, call: Call) -> Any:
@@ -269,7 +280,9 @@ class RetentionApi:
     async def _policies(self, call: Call) -> Any:
         await self._epoch.barrier()
         paths = await _POLICIES.names(self._path, call.query)
-        return {"policies": await read_view(self._path, partial(_policies, paths))}
+        return await read_view(
+            self._path, lambda view: {"policies": _policies(paths, view), "unlisted": _unlisted(view)}
+        )
 
     async def _keepers(self, _: Call) -> Any:
         await self._epoch.barrier()
@@ -282,6 +295,23 @@ class RetentionApi:
     async def _holds(self, _: Call) -> Any:
         await self._epoch.barrier()
         return {"holds": await read_view(self._path, lambda view: _dated(HOLD, view.retention.holds()))}
+
+    async def _trash(self, call: Call) -> Any:
+        listing = await self._kept("trash", call)
+        try:
+            location = self._retention.trash_store.locate(call.query["path"])
+        except Refuse as refusal:  # its last entry has just been purged
+            raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
+        policy = self._retention.policies.get(location.tree) or TreePolicy(location.tree, location.root, 0)
+        namesakes = self._machine.namespace.removed_trees.named(former_path(location.root))
+        return listing | {
+            "tree": {
+                "trash_s": policy.trash_period_s,
+                "versions": policy.versions,
+                "removed": policy.is_removed,
+                "namesakes": [one.path for one in namesakes if one.tree != location.tree],
+            }
+        }
 
     async def _kept(self, what: str, call: Call) -> Any:
         await self._epoch.barrier()
@@ -319,9 +349,17 @@ def _policies(paths: list[str], view: ConfigView) -> list[dict[str, Any]]:
             "kept_bytes": one.kept_bytes,
             "overdue": overdue.get(one.tree, 0),
             "default_trash_s": one.default_trash_s,
+            "removed": one.is_removed,
         }
         for one in filter(None, map(policies.get, paths))
     ]
+
+
+def _unlisted(view: ConfigView) -> dict[str, int]:
+    (totals,) = view.policies.rows(
+        f"SELECT count(*), total(kept_files), total(kept_bytes) FROM policies WHERE NOT ({_IS_LISTED})"
+    )
+    return dict(zip(UNLISTED, map(int, totals), strict=True))
 
 
 def _dated(shape: dict[str, Any], rows: list[Any]) -> list[dict[str, Any]]:

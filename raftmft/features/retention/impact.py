@@ -8,7 +8,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, TreePolicy
-from raftmft.core.retention.forecast import forecast
+from raftmft.core.retention.forecast import forecast, forecast_of
 from raftmft.core.state import Refuse
 from raftmft.features.audit import impact as history
 from raftmft.node.config.impact import Amount, Impact
@@ -189,7 +189,7 @@ def add_resumed_expiry(impact: Impact, view: ConfigView, now_ms: int) -> None:
     """Adds what retention deletes or archives when the pause after a restore ends."""
     totals = dict.fromkeys(("files", "archived_files", "trash_and_versions"), Amount(0))
     for policy in view.policies.all():
-        due = forecast(view.db, RetentionSet(policy.path), now_ms)
+        due = forecast_of(view.db, None, policy, now_ms)
         for kind, number, size in (
             ("archived_files" if due.is_archived else "files", due.expiring_files, due.expiring_bytes),
             ("trash_and_versions", due.purged_files, due.purged_bytes),

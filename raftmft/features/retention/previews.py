@@ -54,4 +54,5 @@ class RetentionPreviews(Previews):
     async def _restore(self, call: Call) -> Impact:
         if not call.query.get("overwrite"):
             return Impact()
-        return impact.overwriting_restore(self._machine, call.query.get("to") or call.query["path"])
+        to = self._machine.retention.trash_store.destination(call.query["path"], call.query.get("to", ""))
+        return impact.overwriting_restore(self._machine, to or call.query["path"])

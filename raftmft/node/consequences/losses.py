@@ -23,9 +23,9 @@ def losses(rehearsal: Rehearsal) -> Iterator[Consequence]:
         if new := rehearsal.after.retention.policies.get(tree):
             expected = forecast_of(before.db, old, new, now_ms())
             if lines := expected.losses():
-                text = f"{new.path}: {'; '.join(lines)}."
-                yield Consequence(ConsequenceKind.LOSS, text, (new.path,), expected.lost_files)
-        elif old and old.kept_files:  # the home or folder is removed
+                path = old.path if old and new.is_removed else new.path
+                yield Consequence(ConsequenceKind.LOSS, f"{path}: {'; '.join(lines)}.", (path,), expected.lost_files)
+        elif old and old.kept_files:  # below feature level 16, the trash of a removed home or folder is deleted
             kept = Amount(old.kept_files, old.kept_bytes).text("files")
             fate = "will be deleted with it and cannot be restored"
             text = f"{old.path}: {kept} in the trash or kept as versions {fate}."

@@ -64,6 +64,7 @@ export function Files({ query }) {
   if (view === "symlinks") return html`<${BlockedSymlinks} after=${after} />`;
   if (view === "exposed") return html`<${ExposedDirectories} />`;
   if (!path) return html`<${Trees} query=${query} />`;
+  if (/^\/[^/]+:removed:/.test(path)) return html`<h2>${path}</h2><${Trash} key=${path} ...${{ path, after }} />`;
   return html`
     ${pageActions(buttons(["restoreAsOf", "holdAdd"], { path, all: true }))}
     ${trail(path)}

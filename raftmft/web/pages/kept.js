@@ -1,41 +1,50 @@
 // The lists of deleted files and previous versions, from which files are restored.
 
-import { loadPage, useLoaded } from "../api.js";
+import { useAnswer } from "../api.js";
 import { html } from "../preact.js";
 import { quoted, size } from "../shared/format.js";
 import { T } from "../texts.js";
-import { badge, buttons, emptyState, href, List, text, when } from "../widgets.js";
+import { badge, buttons, emptyState, href, link, List, text, when } from "../widgets.js";
 
 const SORTS = { path: "path", version: "version", size: "size", deleted: "since", kept_since: "since" };
 const recallOf = ({ removed_by: by, reason }) =>
   by && html`<small class="recalled">${text(T.recalls.hidden(by, reason))}</small>`;
 const actionsOf = (row) => ["fileRestore", row.removed_by === null && "versionHide"];
 
-/** Says whether the policy of the path's tree keeps anything (`term`), and offers to change the policy if not. */
+const useTree = (path) => useAnswer("/trash", { path, limit: 1 });
+
+/** Says whether the path's tree keeps anything (`term`), and offers to change its policy if not. */
 function NothingKept({ path, term, texts }) {
   const tree = `/${path.split("/").find(Boolean)}`;
-  const { value, time } = useLoaded(tree, () => loadPage("/retention", "policies", { contains: tree }));
+  const { value, time } = useTree(path);
   if (!time) return html`<p aria-busy="true">${T.loading}</p>`;
-  const isOff = value && !value.rows.find((policy) => policy.path === tree)?.[term];
+  const isOff = value && !value.tree.removed && !value.tree[term];
   return isOff ? emptyState(...texts.off, buttons(["retentionKeep"], { path: tree }, tree)) : emptyState(...texts.on);
 }
 
-/** The deleted files at and below `path`, the last one first. */
+const stateOf = ({ replaced, cause }) => (replaced ? "replaced" : cause === "superseded" ? cause : "deleted");
+const namesake = (path) =>
+  html`<p class="notice">${T.files.namesake} ${link(path, "files", { path, view: "trash" })}</p>`;
+
+/** The deleted files at and below `path`, the last one first. Those of a removed tree need a destination. */
 export function Trash({ path, contains, after }) {
+  const { removed, namesakes = [] } = useTree(path).value?.tree ?? {};
   const subject = ({ path, version }) => ({ path, version });
   return html`
+    ${removed && html`<p class="notice">${T.files.removedTree}</p>`}
+    ${namesakes.map(namesake)}
     <${List} path="/trash" of="trash" query=${{ path, contains, after }} pagedBy="version" sorts=${SORTS}
       order="-deleted" label=${T.labels.trash_s} words="file trash ${quoted(path)}"
-      open=${({ path }) => href("file", { path, view: "versions" })}
+      open=${removed ? null : ({ path }) => href("file", { path, view: "versions" })}
       empty=${html`<${NothingKept} path=${path} term="trash_s" texts=${T.empty.trash} />`}
       select=${{ key: ({ version }) => version, about: ({ path }) => path, actions: ["fileRestore"], subject,
-        fields: ["overwrite"] }}
+        fields: removed ? ["to", "overwrite"] : ["overwrite"] }}
       columns=${{
         path: null,
-        state: (_, row) => [badge(row.replaced ? "replaced" : "deleted"), recallOf(row)],
+        state: (_, row) => [badge(stateOf(row)), recallOf(row)],
         deleted: (_, { since }) => when(since),
         size,
-        actions: (_, row) => buttons(actionsOf(row), subject(row), row.path),
+        actions: (_, row) => buttons(removed ? ["fileRestore"] : actionsOf(row), subject(row), row.path),
       }} />`;
 }
 

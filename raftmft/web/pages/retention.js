@@ -29,15 +29,23 @@ function History() {
   return html`<${Loaded} state=${useAnswer("/audit/retention")} show=${show} words="audit retention" />`;
 }
 
+function Unlisted() {
+  const { trees, kept_bytes } = useAnswer("/retention", { limit: 1 }).value?.unlisted ?? {};
+  return trees > 0 && html`<p class="note">${T.files.unlisted(trees, size(kept_bytes))}</p>`;
+}
+
+const actionsOf = ({ removed }) => (removed ? [] : ["retentionRemove"]);
+
 export const Retention = ({ query: { path } }) => html`
   ${pageActions(buttons(["retentionKeep", "retentionDelete", "retentionArchive", "retentionLock"]))}
   <${LongList} list=${useLongList("/retention", "policies", ["path", "kept_bytes"], "policy_")} label=${T.policies}
     words="retention list" open=${({ path }) => href("files", { path, view: "trash" })}
-    select=${{ key: ({ path }) => path, actions: ["retentionRemove"] }}
+    select=${{ key: ({ path }) => path, actions: actionsOf }}
     empty=${emptyState(...T.empty.policies, buttons(["retentionKeep"]))} columns=${{
       path: null, expire_s: period, archive: null, versions: null, trash_s: trashPeriod, write_once_s: period,
-      kept_bytes: size, overdue: null, actions: (_, row) => buttons(["retentionRemove"], row, row.path),
+      kept_bytes: size, overdue: null, actions: (_, row) => buttons(actionsOf(row), row, row.path),
     }} />
+  <${Unlisted} />
   ${section(T.kept, buttons(["restoreAsOf"], { path, all: true }))}
   <${Filter}><${Picker} key=${path} name="path" of="places" label=${T.findKept} hint=${null} value=${path} /><//>
   ${path && html`<h3>${T.labels.trash_s}</h3><${Trash} path=${path} />`}

@@ -208,7 +208,8 @@ class SendingExpiry:
         for (upload,) in self._rows("SELECT id FROM uploads WHERE file = +? AND file > 0 ORDER BY id", file):
             self._fs.uploads.abandon(upload)
         ((digest,),) = self._rows("SELECT digest FROM inodes WHERE id = ?", file)
-        size = self._namespace.unlink(directory, path[-1], file, is_saved=row.kind != REQUEST)
+        skips_trash = row.kind != REQUEST and not self._namespace.gate.policies.is_level_16
+        size = self._namespace.unlink(directory, path[-1], file, is_saved=skips_trash)
         self._audit.record("retention", path=self._location(row, path), size=size, digest=digest, outcome=row.deleting)
 
     def _drop_an_upload(self, row: _Sending, directory: int) -> bool:

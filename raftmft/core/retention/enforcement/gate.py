@@ -265,7 +265,8 @@ class RetentionGate:
     def put_in_trash(self, policy: TreePolicy, files: Sequence[tuple[int, str]]) -> None:
         """Puts the content and the versions of files into the trash, under the given paths in their tree."""
         now = self.policies.clock_ms()
-        self._keep(policy, files, now)
+        if policy.trash_ms:
+            self._keep(policy, files, now)
         self._leave(files, now)
 
     def hide(self, file: int, *, sender: int = 0) -> None:

@@ -92,7 +92,9 @@ class RetentionHistory:
 
     def _recorded(self, policy: TreePolicy | None) -> int:
         """Returns the policy's tree if it has a history, and otherwise 0."""
-        return policy.tree if policy is not None and policy.trash_ms and self._policies.is_level_9 else 0
+        if policy is None or policy.is_removed:
+            return 0
+        return policy.tree if policy.trash_ms and self._policies.is_level_9 else 0
 
     def _record_inodes(self, tree: int, inodes: Sequence[int]) -> None:
         state = self._state

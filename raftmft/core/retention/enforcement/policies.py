@@ -30,6 +30,8 @@ FOREVER_S = 365_000 * 86_400
 MAX_VERSIONS = 100
 NO_TRASH = -1
 """The `trash_s` of a tree to which no default applies. Requires feature level 16."""
+REMOVED_MARK = ":removed:"
+"""Is in the path of a removed home or folder, like /acme:removed:17 (removed_trees.py)."""
 _STORAGE_PREFIX = f"/{STORAGE_NAME.decode()}/"
 OFF: dict[str, Any] = {
     "expire_s": 0,
@@ -74,6 +76,11 @@ class TreePolicy(NamedTuple):
     def terms(self) -> dict[str, Any]:
         """The settings that administrators can change."""
         return {term: getattr(self, term) for term in OFF}
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether the home or folder has been removed, so that only its trash is left."""
+        return REMOVED_MARK in self.path
 
     @property
     def life_ms(self) -> int:
@@ -214,14 +221,13 @@ class Policies:
 
     def path_of(self, tree: int) -> str:
         """Returns the path by which administrators name a home or folder."""
-        return str(
-            self.rows(
-                "SELECT '/' || name FROM users WHERE uid = ?"
-                if tree > 0
-                else "SELECT '/:' || name FROM folders WHERE id = ?",
-                tree,
-            )[0][0]
+        query = (
+            "SELECT '/' || name FROM users WHERE uid = ?"
+            if tree > 0
+            else "SELECT '/:' || name FROM folders WHERE id = ?"
         )
+        rows = self.rows(query, tree) or self.rows("SELECT path FROM policies WHERE tree = ?", tree)  # it was removed
+        return str(rows[0][0])
 
     def storage_of(self, tree: int) -> int:
         """Returns the directory of a home's private storage, or 0. Policies do not expire its files."""
@@ -234,9 +240,10 @@ class Policies:
         return int(rows[0][0]) if rows else 0
 
     def skips_trash(self, tree: int, path: str) -> bool:
-        """Returns whether a path of a tree is in private storage, unless a request has received the only copy there."""
+        """Below feature level 16, private storage has no trash, unless a request has received the only copy there."""
         return (
             path.startswith(_STORAGE_PREFIX)
+            and not self.is_level_16
             and bool(self.storage_of(tree))
             and not self.rows(
                 "SELECT 1 FROM sendings WHERE id = ? AND uid = ? AND kind = ?", path.split("/")[2], tree, REQUEST

@@ -23,12 +23,14 @@ from raftmft.core.identity.access.fields import (
     Fields,
 )
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.restored_trees import lineage_of
 from raftmft.core.outcome import Code
 from raftmft.features.accounts import group_policies, password_expiry
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.grant_checks import check_request
 from raftmft.features.accounts.impact import dependents_of
 from raftmft.features.accounts.missing_directories import complete
+from raftmft.features.accounts.removals import trash_after_removal
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, fields_of
 from raftmft.node.api.large_json import listing
@@ -166,7 +168,7 @@ class SharingApi:
                 one,
                 f"Remove a {kind} and its grants",
                 partial(self._remove, kind),
-                {"warnings": [str]},
+                {"warnings": [str], "trash": [str]} if kind == FOLDER else {"warnings": [str]},
                 OPERATOR,
                 query=force,
             ),
@@ -202,8 +204,11 @@ class SharingApi:
         return await password_expiry.warnings_for_group(self._machine, group, self._has_https_port(), users)
 
     async def _remove(self, kind: str, call: Call) -> Any:
+        await self._epoch.barrier()
+        lineage = lineage_of(self._catalog, FOLDER, _name(call)) if kind == FOLDER else None
         await self._change("remove", kind, call)
-        return {"warnings": await dependents_of(self._machine, self._features, kind, _name(call), call.actor)}
+        answer = {"warnings": await dependents_of(self._machine, self._features, kind, _name(call), call.actor)}
+        return answer | {"trash": trash_after_removal(self._machine, lineage)} if kind == FOLDER else answer
 
     async def _join(self, call: Call) -> Any:
         if not call.body["users"]:

@@ -18,6 +18,7 @@ from raftmft.core.identity.credentials.public_keys import described
 from raftmft.core.identity.credentials.saslprep import composed, login_name
 from raftmft.core.identity.last_use import unused_since
 from raftmft.core.identity.managers import Managers
+from raftmft.core.identity.restored_trees import lineage_of
 from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow, search_users
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
@@ -35,6 +36,7 @@ from raftmft.features.accounts.protocol_checks import (
     shared_address_warnings,
 )
 from raftmft.features.accounts.remaining_access import REMAINING, after_reset, after_revocation
+from raftmft.features.accounts.removals import trash_after_removal
 from raftmft.features.audit.access import account_state
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, limit_field, sort_fields, validating
@@ -208,9 +210,9 @@ class UsersApi:
             ApiOperation(
                 "DELETE",
                 one,
-                "Remove a user, and delete the user's home with all its files",
+                "Remove a user, and move its files to the trash",
                 self._remove,
-                {"sessions": [int], "warnings": [str]},
+                {"sessions": [int], "warnings": [str], "trash": [str]},
                 OPERATOR,
                 (_NAME,),
                 managers=True,
@@ -390,9 +392,14 @@ class UsersApi:
         machine = self._state.machine
         remaining = await name_references.remaining_after_removal(machine, call.actor, name)
         removal = terms.Change("remove", terms.USER, name, {"force": True})
+        lineage = lineage_of(machine.catalog, terms.USER, name)
         sessions = await run_plan(self._epoch, machine, [removal], call.actor)  # a large home is emptied in steps
         dependents = await dependents_of(machine, self._features, terms.USER, name, call.actor)
-        return {"sessions": sessions, "warnings": dependents + remaining}
+        return {
+            "sessions": sessions,
+            "warnings": dependents + remaining,
+            "trash": trash_after_removal(machine, lineage),
+        }
 
     async def _list_keys(self, call: Call) -> Any:
         return {"keys": (await self._show(call))["keys"]}
