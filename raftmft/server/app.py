@@ -180,6 +180,7 @@ class Node(Components):
             essential("gc-audit", self.count_audit.run),
             essential("compaction", self.reclaimer.run),
             essential("scrub", self.scrubber.run),
+            Task("trash-pressure", self.headroom.round, self.headroom.until_due),
             Task("former-content", partial(watch_former_content, self.data_dir, self.storage, self.outages)),
             Task("member-address", self.address.run),
             Task("certificate-renewal", self.renewal.run),

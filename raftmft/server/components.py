@@ -30,6 +30,7 @@ from raftmft.node.chunks.confirmation import ChunkConfirmation
 from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.chunks.count_audit import CountAudit
 from raftmft.node.chunks.gc_control import GcControl
+from raftmft.node.chunks.headroom import Headroom
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.incoming import IncomingCopies
 from raftmft.node.chunks.inuse import InUse
@@ -358,6 +359,7 @@ class Components(MemberComponents):
             lambda: self.measured.bytes_per_s,
             self.repairer.damaged,
         )
+        self.headroom = Headroom(self.me, self.state, self.epoch, self.view, self.space, self.sweeper, self.reclaimer)
         self.admin_tls = AdminTls(
             self.settings, self.data_dir, self.listeners.admin.getsockname()[0], self.authority.for_ports
         )

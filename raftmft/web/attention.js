@@ -41,6 +41,7 @@ const KINDS = {
   "growing-copy-lag": ["bad", page("health")],
   "unwrapped-keys": ["warn"],
   "unencrypted-content": ["warn", page("options")],
+  "shortened-trash": ["warn", page("health")],
   "former-content": ["warn", page("health")],
   "replaced-states": ["bad", page("health")],
   "gc-disagreements": ["bad", page("health")],

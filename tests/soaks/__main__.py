@@ -68,6 +68,10 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
     ),
     "powercut": ("all hosts lose power at once (as root)", seeds("tests.soaks.power_rounds", 10, "--rounds")),
     "reclaim": ("the same while space is reclaimed", seeds("tests.soaks.power_rounds", 10, "--rounds", "--sweeping")),
+    "trash": (
+        "uploads and deletions fill small disks, and none is refused; one run of --minutes (as root)",
+        lambda: iter([["tests.soaks.trash_pressure"]]),
+    ),
     "upgrade": (
         "a release with a million files is upgraded under load, and each host is killed while it migrates",
         lambda: (["tests.soaks.large_upgrade", "--seed", str(seed)] for seed in count()),
@@ -157,7 +161,7 @@ def main() -> int:
         began = time.monotonic()
         for done, words in enumerate(KINDS[kind][1](), 1):
             command = [sys.executable, "-m", *words, *passed_on]
-            if kind == "site":
+            if kind in ("site", "trash"):
                 command += ["--minutes", f"{options.minutes:g}"]
             variables = {"PYTHONHASHSEED": "0", SOAK_VARIABLE: MODES.get(kind, "full")}
             shown = shlex.join([*(f"{name}={value}" for name, value in variables.items()), *command])

@@ -57,7 +57,7 @@ class As2Feature(Feature):
         self._storing = Storing(node)
         self.archive = Archive(node.state, node.epoch, node.contents)
         self._receiving = Receiving(node)
-        self._spools = SpoolSpace(lambda: node.space.now.room, lambda: node.workers.live.values())
+        self._spools = SpoolSpace(node.space.make_room, lambda: node.workers.live.values())
         node.https_services.handlers += [self._receiving, self._spools]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:

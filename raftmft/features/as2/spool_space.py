@@ -6,7 +6,7 @@ therefore counted separately, and get less space, so that they cannot take all o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 
 from raftmft.core.outcome import Code
 from raftmft.node.runtime.errors import Rejected
@@ -21,10 +21,10 @@ LEAST_PARTNER_BYTES = 1 << 30
 
 
 class SpoolSpace:
-    """`free_bytes` returns the free space above the disk's reserve, and `workers` the running workers."""
+    """`make_room` is DiskMonitor.make_room, and `workers` returns the running workers."""
 
-    def __init__(self, free_bytes: Callable[[], int], workers: Callable[[], Collection[Worker]]) -> None:
-        self._free_bytes = free_bytes
+    def __init__(self, make_room: Callable[[int], Awaitable[int]], workers: Callable[[], Collection[Worker]]) -> None:
+        self._make_room = make_room
         self._workers = workers
         self._reserved: dict[tuple[Worker, int], ReserveSpool] = {}
 
@@ -43,9 +43,10 @@ class SpoolSpace:
         alike = [one for one in (*self._reserved.values(), request) if one.is_known_address == request.is_known_address]
         # As much as is spooled must remain free, because the messages are then copied to the chunk store.
         margin_bytes = 0 if request.is_known_address else sum(one.size_bytes for one in alike)
-        if total_bytes + margin_bytes > self._free_bytes():
-            raise Rejected(Code.LIMIT, "this server has too little disk space for the message")
         partner_bytes = sum(one.size_bytes for one in alike if one.partner == request.partner)
         if partner_bytes > max(PARTNER_FACTOR * request.max_size_bytes, LEAST_PARTNER_BYTES):
             raise Rejected(Code.LIMIT, "too many large messages of this partner are arriving at once")
-        self._reserved[worker, request.number] = request
+        self._reserved[worker, request.number] = request  # before the wait, so that other messages count it
+        if total_bytes + margin_bytes > await self._make_room(total_bytes + margin_bytes):
+            self._reserved.pop((worker, request.number), None)
+            raise Rejected(Code.LIMIT, "this server has too little disk space for the message")

@@ -41,7 +41,7 @@ class OverviewFeature(Feature):
         ]
 
     async def _space(self) -> dict[str, Any] | None:
-        usage = usage_of(self._node.view.facts())
+        usage = usage_of(self._node.view.facts(), self._node.space.trash_bytes)
         return await self._history.record(usage, now_ms()) if usage else None
 
     async def _show(self, call: Call) -> Any:

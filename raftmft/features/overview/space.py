@@ -42,6 +42,12 @@ class SpaceUsage(NamedTuple):
     used_bytes: int
     room_bytes: int
     is_complete: bool
+    trash_bytes: int = 0
+    """The part of the used space that can give way to uploads, and therefore is no growth."""
+
+    def sample(self, now_ms: int) -> SpaceSample:
+        """Returns the usage from which growth is computed."""
+        return SpaceSample(now_ms, max(0, self.used_bytes - self.trash_bytes))
 
 
 class SpaceSample(NamedTuple):
@@ -51,7 +57,7 @@ class SpaceSample(NamedTuple):
     used_bytes: int
 
 
-def usage_of(facts: StatusFacts) -> SpaceUsage | None:
+def usage_of(facts: StatusFacts, trash_bytes: int = 0) -> SpaceUsage | None:
     """Returns the cluster's usage. Copies that are still to be made count, so a change of members does not move it.
 
     Returns None while a live member has not reported, as after a restart, because its disk would count as full.
@@ -65,6 +71,7 @@ def usage_of(facts: StatusFacts) -> SpaceUsage | None:
         (status["live_bytes"] + status["to_copy"]["bytes"]) // copies,
         status["room_bytes"],
         all(member["is_reporting"] for member in status["members"]),
+        trash_bytes,
     )
 
 
@@ -83,7 +90,7 @@ class SpaceHistory:
                 self._samples = await trio.to_thread.run_sync(self._load)
             samples = [one for one in self._samples if one.time_ms <= now_ms]  # the clock may have been set back
             if usage.is_complete and (not samples or now_ms - samples[-1].time_ms >= EVERY_MS):
-                self._samples = samples = [*samples, SpaceSample(now_ms, usage.used_bytes)][-MAX_SAMPLES:]
+                self._samples = samples = [*samples, usage.sample(now_ms)][-MAX_SAMPLES:]
                 content = jsonfile.render(_KIND, _FORMAT, {"samples": samples})
                 with suppress(OSError):  # the status reports a full disk, and the next sample writes them all
                     await trio.to_thread.run_sync(write_file, self._path, content)
@@ -105,7 +112,7 @@ def _growth(samples: list[SpaceSample], usage: SpaceUsage, now_ms: int) -> dict[
     """Returns None if the history is too short. While a member is silent, the last sample stands for the present."""
     if not samples:
         return None
-    last = SpaceSample(now_ms, usage.used_bytes) if usage.is_complete else samples[-1]
+    last = usage.sample(now_ms) if usage.is_complete else samples[-1]
     basis_ms = min(last.time_ms - samples[0].time_ms, MAX_BASIS_MS)
     if basis_ms < MIN_BASIS_MS:
         return None

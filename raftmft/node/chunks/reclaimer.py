@@ -76,6 +76,8 @@ class Reclaimer:
         self._settle_s = settle_s
         self._wake = trio.Event()
         self._wake.set()
+        self._working = trio.Lock()
+        self._is_hurried = False
         self._awaited_uploads: dict[str, set[int]] = {}
         """For each finished segment, the running uploads that may have appended to it."""
         self._has_waste = True  # a restart may have interrupted reclaiming
@@ -103,16 +105,29 @@ class Reclaimer:
                 self._wake = trio.Event()
             if self._has_waste or is_idle:
                 self._has_waste = False
-                await self._tidy(is_idle=is_idle)
-                await self._reclaim()
+                await self._work(is_idle=is_idle)
             await trio.to_thread.run_sync(self._storage.usage)  # keeps the reported usage up to date
             note_run()
 
+    async def hurry(self) -> None:
+        """Reclaims now, as if the node were idle, because uploads need the space. Raises StoreBroken."""
+        self._is_hurried = True
+        try:
+            await self._work(is_idle=True)
+        finally:
+            self._is_hurried = False
+
+    async def _work(self, *, is_idle: bool) -> None:
+        async with self._working:
+            await self._tidy(is_idle=is_idle)
+            await self._reclaim()
+
+    def _is_busy(self) -> bool:
+        return not self._is_hurried and self._client_bytes_s() > BUSY_BYTES_S
+
     async def _reclaim(self) -> None:
         try:
-            while await trio.to_thread.run_sync(
-                self._storage.reclaim, ReclaimThrottle(lambda: self._client_bytes_s() > BUSY_BYTES_S)
-            ):
+            while await trio.to_thread.run_sync(self._storage.reclaim, ReclaimThrottle(self._is_busy)):
                 pass
         except StoreBroken:
             raise

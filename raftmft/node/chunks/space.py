@@ -7,7 +7,8 @@ were stalled, and resumes automatically. Each member gossips the state of its di
 find out from a refused request.
 
 A full disk accepts content again only when a further 1/RESUME_SHARE of its size is free beyond the reserve. This keeps
-a disk near the limit from changing state with every chunk.
+a disk near the limit from changing state with every chunk. Default trash that can give way counts as free space
+(headroom.py).
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ import os
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
+
+import trio
 
 from raftmft.coordination.survival import write_quorum
 from raftmft.coordination.swim import DiskStatus, LoadReport
@@ -38,6 +41,9 @@ STALLED_S = 2.0
 """A longer sync is reported to the other members, which then route new sessions elsewhere."""
 ANSWERS_S = 0.5
 """A sync that takes longer than this may be the beginning of a stall."""
+PATIENCE_S = 60.0
+"""How long the trash may take to give way."""
+POLL_S = 0.25
 
 PACE_S = 20.0
 """The window over which the current rate is measured."""
@@ -59,7 +65,8 @@ def describe_disk(name: str, disk: DiskStatus, percent: int) -> str:
 class DiskUsage:
     """A measurement of the disk, in bytes.
 
-    `size` is the used space plus the space that is available to this node. `room` is the space left for content.
+    `size` is the used space plus the space that is available to this node. `room` is the space left for content. It is
+    negative within the reserve.
     """
 
     size: int
@@ -87,7 +94,7 @@ def look_at(directory: str | os.PathLike[str], segment_bytes: int) -> DiskUsage:
     return DiskUsage(
         size=used + free,
         free=free,
-        room=max(0, free - reserve_bytes(whole, segment_bytes)),
+        room=free - reserve_bytes(whole, segment_bytes),
         is_stuck=free <= floor_bytes(whole),
     )
 
@@ -117,6 +124,28 @@ class DiskMonitor:
         self.now = look_at(directory, segment_bytes)
         self.disk = DiskStatus.FINE
         self.counts_as_full = False  # in a drill
+        self.trash_bytes = 0
+        """The size of the cluster's trash that can give way."""
+        self.purgeable_bytes = 0
+        """The space that this disk can gain from it."""
+        self.awaited_bytes: list[int] = []
+        """The arguments of the running calls of `make_room`."""
+
+    @property
+    def room(self) -> int:
+        """The space left for content, including that of trash that can give way."""
+        return max(0, self.now.room + min(self.purgeable_bytes, self.now.size - self.now.free))
+
+    async def make_room(self, size: int) -> int:
+        """Waits until `size` bytes are really free, if the trash can provide them. Returns how many are."""
+        self.awaited_bytes.append(size)
+        try:
+            with trio.move_on_after(PATIENCE_S):
+                while self.now.room < size <= self.room:
+                    await trio.sleep(POLL_S)
+        finally:
+            self.awaited_bytes.remove(size)
+        return self.now.room
 
     def look(self) -> DiskStatus:
         """Measures the disk, logs any change of its state, and returns the state."""
@@ -142,7 +171,7 @@ class DiskMonitor:
             "disk": disk,
             "disk_free": now.free,
             "disk_mib": now.size >> 20,
-            "room_mib": now.room >> 20,
+            "room_mib": self.room >> 20,
             "live_mib": -(-used.live >> 20),  # rounded up
             "reclaimable_mib": used.reclaimable >> 20,
         }
@@ -154,7 +183,7 @@ class DiskMonitor:
         return {
             "disk_free_bytes": now.free,
             "disk_size_bytes": now.size,
-            "disk_room_bytes": now.room,
+            "disk_room_bytes": self.room,
             "disk_full": not self.disk.has_space,
             "chunk_bytes": used.live,
             "reclaimable_bytes": used.reclaimable,
@@ -185,6 +214,16 @@ class DiskMonitor:
         copies = min(replicas, len(loads))
         return files_bytes(sizes, copies), files_bytes(rooms, copies)
 
+    def share(self, member: str, storing: Iterable[str], replicas: int) -> float:
+        """Returns the fraction of all content that a member stores or has yet to fetch."""
+        sizes = {one: (load.live_mib << 20) + load.missing_bytes for one in storing if (load := self._load_of(one))}
+        return min(1.0, replicas * sizes.get(member, 0) / max(1, sum(sizes.values())))
+
+    def suffices(self, me: str, freed_bytes: int) -> bool:
+        """Returns whether this disk would have space after `freed_bytes` are freed and its missing copies fetched."""
+        missing_bytes = load.missing_bytes if (load := self._load_of(me)) else 0
+        return self.now.room + freed_bytes - missing_bytes >= LEAST_ROOM_BYTES
+
     def _judge(self) -> DiskStatus:
         now = self.now
         if now.is_stuck:
@@ -194,9 +233,9 @@ class DiskMonitor:
         needed_bytes = LEAST_ROOM_BYTES
         if not self.has_space():
             needed_bytes += min(now.size // RESUME_SHARE, MAX_RESUME_BYTES)
-        if now.room < needed_bytes or self.counts_as_full:
+        if self.room < needed_bytes or self.counts_as_full:
             return DiskStatus.FULL
-        return DiskStatus.FILLING if now.room < now.size // FILLING_SHARE else DiskStatus.FINE
+        return DiskStatus.FILLING if self.room < now.size // FILLING_SHARE else DiskStatus.FINE
 
     def _log_change(self, before: DiskStatus) -> None:
         text = describe_disk(self._name, self.disk, self.now.percent)

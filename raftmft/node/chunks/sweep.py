@@ -195,6 +195,7 @@ class Sweeper:
         """How long the current pass has waited for other members, which does not count as its work."""
         self._names: RecentReferences | None = None
         self._marking = trio.CancelScope()
+        self._passing = trio.Lock()
         self._changed = trio.Event()
         self._changed.set()
         self._releases = 0
@@ -240,7 +241,7 @@ class Sweeper:
         """
         quiet_passes = 0
         has_surplus = True
-        while self._may_delete() and quiet_passes < QUIET_PASSES:
+        while self.may_delete() and quiet_passes < QUIET_PASSES:
             if not has_surplus and self._would_only_count_checkpoints():
                 break
             self._has_checkpoints = False
@@ -250,10 +251,11 @@ class Sweeper:
                 with suppress(CountsUnavailable):
                     await self._counts.catch_up()
                 began = trio.current_time()  # a build has its own pauses
-                dropped = await self.look()
-                if has_surplus or dropped:
-                    stored_count = len(self._storage)
-                    has_surplus = await self._surplus.look()
+                async with self._passing:
+                    dropped = await self.look()
+                    if has_surplus or dropped:
+                        stored_count = len(self._storage)
+                        has_surplus = await self._surplus.look()
                 if dropped or has_surplus or self._has_more:
                     quiet_passes = 0
                 else:
@@ -271,6 +273,11 @@ class Sweeper:
             await trio.sleep(max(shortest_pause_s, worked_s / WORK_SHARE - worked_s))
         return stored_count
 
+    async def hurry(self) -> bool:
+        """Runs a pass without the usual pauses, and returns whether another may drop more. Raises RaftmftError."""
+        async with self._passing:
+            return self.may_delete() and bool(await self.look()) and self._has_more
+
     def _would_only_count_checkpoints(self) -> bool:
         """Returns whether repeating a pass would write to the counts, but find nothing that the last one has missed."""
         return (
@@ -287,7 +294,7 @@ class Sweeper:
         """Whether deletions wait for a restored cluster to be resumed."""
         return self._state.machine.settings.is_paused
 
-    def _may_delete(self) -> bool:
+    def may_delete(self) -> bool:
         """Returns whether this node stores or has queued any chunks, and the cluster allows deletions."""
         settings = self._state.machine.settings
         return (

@@ -70,7 +70,7 @@ GAUGES = {
     "unsynced_bytes": "Bytes received from other members that are not synced to this node's disk yet",
     "disk_free_bytes": "Free space on this node's data disk",
     "disk_size_bytes": "Size of this node's data disk, limited to the amount that the node may use",
-    "disk_room_bytes": "Space available for new content on this node: the free space minus the reserve",
+    "disk_room_bytes": "Space available for new content on this node: free or in the default trash, minus the reserve",
     "disk_full": "1 if this node refuses new content because its disk is full, otherwise 0",
     "chunk_bytes": "Total size of the chunks that this node stores",
     "deletion_queue_length": "Chunks that this node may be able to delete, including those that clients still use",

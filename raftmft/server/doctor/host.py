@@ -138,7 +138,7 @@ def _space(settings: Settings, data_dir: DataDir) -> Finding:
     disk = look_at(data_dir.chunks, settings.segment_bytes)
     return judged(
         "free space",
-        f"{disk.percent} % full, {disk.room / (1 << 30):.1f} GiB available for content",
+        f"{disk.percent} % full, {max(0, disk.room) / (1 << 30):.1f} GiB available for content",
         "free up space, add a member, or lower this member's weight (raftmft member set-weight)",
         warning=disk.room < disk.size // FILLING_SHARE,
         problem=disk.room < LEAST_ROOM_BYTES,

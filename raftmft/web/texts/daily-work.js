@@ -61,6 +61,7 @@ export const DAILY_WORK = {
     "banned-proxies": ["Reverse proxy", "Show the options"], "banned-users": ["Automatic ban", "Show bans"],
     "growing-copy-lag": ["Lagging copies", "Show storage health"],
     "unwrapped-keys": ["Unwrapped keys"], "unencrypted-content": ["Unencrypted content", "Show the options"],
+    "shortened-trash": ["Shortened trash", "Show storage health"],
     "former-content": ["Files of a former cluster", "Show storage health"],
     "replaced-states": ["Replaced state", "Show storage health"],
     "gc-disagreements": ["Reference counts", "Show storage health"],
