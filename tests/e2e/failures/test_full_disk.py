@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core.machine.database import open_reader
+from raftmft.node.api.attention import count_of
 from raftmft.store.reserve import free_and_floor
 from tests.support import tiers
 from tests.support.cluster.fixtures import Clusters
@@ -213,6 +214,23 @@ def test_clients_fill_all_disks_and_free_space_again(cluster: PoweredCluster, tm
         assert sha256((tmp_path / "got").read_bytes()).hexdigest() == files[name]
     for name in cluster.names:
         assert cluster.nodes[name].poll() is None and "Traceback" not in cluster.log(name)
+
+
+def test_the_default_trash_gives_way_to_an_upload_that_is_larger_than_the_free_space(
+    cluster: PoweredCluster, tmp_path: Path
+) -> None:
+    one, two, _ = cluster.names
+    for name, percent in (("oldest", 45), ("newest", 2), ("upload", 45)):
+        (tmp_path / name).write_bytes(os.urandom(DISK_MIB * MIB * percent // 100))
+    cluster.sftp(one, "".join(f"put {tmp_path / name}\nrm {name}\n" for name in ("oldest", "newest")))
+    assert not count_of(cluster.status(one), "shortened-trash")
+    assert disk_of(cluster, one).free_bytes < (tmp_path / "upload").stat().st_size + DISK_MIB * MIB // 10
+
+    cluster.sftp(two, f"put {tmp_path / 'upload'}\n")
+
+    assert b"not kept for its full period" in cluster.run("status", node=two).stdout
+    assert b"oldest" not in cluster.run("file", "trash", "/demo", node=two).stdout
+    assert not any("disk full" in cluster.log(name) for name in cluster.names)
 
 
 def test_a_node_that_is_started_on_a_full_disk_waits_for_space(cluster: PoweredCluster, tmp_path: Path) -> None:
