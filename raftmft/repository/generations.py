@@ -10,6 +10,7 @@ from typing import Any
 from raftmft.immutable import immutable
 
 MAX_CLOCK_SKEW_MS = 5 * 60_000
+MAX_FORECAST_MS = 100 * 366 * 86_400_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _PERIODS: dict[str, Callable[[datetime], Hashable]] = {
     "hourly": lambda time: (time.date(), time.hour),
@@ -76,3 +77,25 @@ def _generations(newest_first: list[tuple[int, str]], keep: Keep, doubtful: Coll
                 newest_certain.setdefault(period, name)
         kept.update(newest.values(), newest_certain.values())
     return kept
+
+
+def expiry_ms(times_ms: Collection[int], keep: Keep, now_ms: int, run_after: Callable[[int], int]) -> int | None:
+    """Returns the time of the future run that displaces the last of the newest snapshots, which have these times.
+
+    Returns None if that does not happen within MAX_FORECAST_MS. `run_after` returns 0 if no run follows a time.
+    """
+
+    def displaced(count: int, period_of: Callable[[datetime], Hashable], step_ms: int) -> int | None:
+        periods = set()
+        run_ms = run_after(now_ms)
+        while 0 < run_ms < now_ms + MAX_FORECAST_MS:
+            periods.add(period_of(_EPOCH + timedelta(milliseconds=run_ms)))
+            if len(periods) >= count or all(period_of(_EPOCH + timedelta(milliseconds=t)) in periods for t in times_ms):
+                return run_ms
+            run_ms = run_after(run_ms + step_ms - 1 - run_ms % step_ms)
+        return None
+
+    ends = [displaced(keep.last, lambda time: time, 1)]
+    for field, period_of in _PERIODS.items():
+        ends.append(displaced(getattr(keep, field), period_of, 3_600_000 if field == "hourly" else 86_400_000))
+    return max(filter(None, ends)) if any(astuple(keep)) and all(ends) else None

@@ -14,8 +14,8 @@ from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Moment, as_text
 from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, say, size_text
 from raftmft.cli.files.importing import import_files
-from raftmft.cli.files.recall import move, remove
 from raftmft.cli.files.trash import describe_tree, restore_all
+from raftmft.cli.files.recall import erase, move, remove
 from raftmft.cli.retention.file_restore import restore_as_of
 from raftmft.text.display import counted
 
@@ -24,13 +24,14 @@ _KEPT_COLUMNS = ("version", "state", "since", "size", "path")
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
 def file() -> None:
-    """List, import, move, remove and restore files.
+    """List, import, move, remove, erase and restore files.
 
     Paths are written as /USER/path for a user's home and /:FOLDER/path for a shared folder.
     """
 
 
 file.add_command(import_files)
+file.add_command(erase)
 file.add_command(move)
 file.add_command(remove)
 

@@ -1,8 +1,10 @@
-"""raftmft file remove, raftmft file move"""
+"""raftmft file remove, raftmft file move, raftmft file erase"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from shlex import quote
 from typing import Any
 
@@ -11,10 +13,12 @@ import click
 from raftmft.cli.common.client import Client
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import as_text
-from raftmft.cli.common.output import print_json
+from raftmft.cli.common.output import print_json, progress
+from raftmft.errors import RaftmftError
 from raftmft.text.display import counted, one_line
 
 LIMIT_S = 3600.0
+PROGRESS_EVERY_S = 1.0
 
 
 def _common_options(function: Callable[..., None]) -> Callable[..., None]:
@@ -78,6 +82,47 @@ def move(
     _recall(client, output, preview, "move", paths, to=as_text(destination) + "/" * (len(paths) > 1), **options)
 
 
+@click.command(
+    cls=PreviewedCommand, epilog="Example: raftmft file erase /:scans/4711 --recursive --reason 'request 17'"
+)
+@click.argument("path")
+@click.option("--reason", required=True, help="The reason, for the audit log.")
+@click.option("--recursive", is_flag=True, help="Allow a directory, home or folder, with everything in it.")
+@click.option("--version", type=click.IntRange(min=1), help="Erase only this former version or trash entry.")
+def erase(client: Client, output: str, preview: Preview, path: str, reason: str, **fields: Any) -> None:
+    """Erase a file or directory permanently.
+
+    This includes its versions, trash, unfinished uploads and unfinished events. The preview names the copies,
+    deliveries and backups that remain. Names stay in the audit log. Legal holds and write-once periods refuse the
+    command, which needs the role admin. If it is interrupted, run it again.
+    """
+    request = {"path": as_text(path), **fields, "version": fields["version"] or 0}
+    preview.confirm("file erase", "Erase this permanently?", **request)
+    with _erasure_progress(client, request["path"]):
+        done = client.call("POST", "/api/v1/file/erase", {**request, "reason": as_text(reason)}, timeout_s=LIMIT_S)
+    if output == "json":
+        print_json(done)
+    else:
+        _print_result(done, request)
+
+
+@contextmanager
+def _erasure_progress(client: Client, path: str) -> Iterator[None]:
+    is_over = threading.Event()
+
+    def follow(show: Callable[[str], None]) -> None:
+        with suppress(RaftmftError):  # the erasure itself reports errors
+            while not is_over.wait(PROGRESS_EVERY_S):
+                show("{done:,} of {total:,} steps".format_map(client.get("/api/v1/file/erase", path=path)))
+
+    with progress("Erasing") as show:
+        threading.Thread(target=follow, args=(show,), daemon=True).start()
+        try:
+            yield
+        finally:
+            is_over.set()
+
+
 def _recall(
     client: Client, output: str, preview: Preview, verb: str, paths: Sequence[str], reason: str, **fields: Any
 ) -> None:
@@ -105,7 +150,11 @@ def _recall(
 def _print_result(done: dict[str, Any], request: dict[str, Any]) -> None:
     path = done["path"]
     files = counted(done["files"], "file")
-    if done["to"]:
+    if "notes" in done:
+        line = " ".join(
+            (f"{path} is erased ({counted(done['files'], 'file or version', 'files and versions')}).", *done["notes"])
+        )
+    elif done["to"]:
         line = f"{path} is moved to {done['to']} ({files})"
     elif request["version"]:
         line = f"version {request['version']} of {path} is hidden from users"

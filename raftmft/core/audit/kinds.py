@@ -124,10 +124,12 @@ SENT_BY = "; sent by "
 ALREADY_THERE = "ok: the target already has this content"
 """The outcome of a `copy` record for which a resend has written nothing."""
 
-# What a `Recall` has done. HIDDEN concerns a former version or a trash entry.
+# What a `Recall` has done. HIDDEN and ERASED_VERSION concern a former version or a trash entry.
 REMOVED = "removed"
 MOVED = "moved"
 HIDDEN = "hidden"
+ERASED = "erased"
+ERASED_VERSION = "version erased"
 
 # The following texts are parts of stored records, which readers of the log recognize. They cannot be reworded.
 # The outcomes of `open`, or how they begin.
@@ -163,7 +165,7 @@ CONFIG_SET = "config set "
 USER_ADD = "user add "
 RULE_RUN = "rule run "
 
-_RECALL = re.compile(r"(removed|moved|hidden) by an administrator(?:: (.*))?", re.DOTALL)
+_RECALL = re.compile(r"(removed|moved|hidden|erased|version erased) by an administrator(?:: (.*))?", re.DOTALL)
 _BATCH = re.compile(r"batch (\d+), index (\d+): (.*)")
 _EVENT_CHANGE = re.compile(r"event (\d+), index (\d+): (\w+)(?:; connections: (.*))?")
 _FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
@@ -369,7 +371,7 @@ class UserRenamed(NamedTuple):
 
 
 class Recall(NamedTuple):
-    """The `retention` record of `file remove` or `file move`. That of a directory has no size."""
+    """The `retention` record of `file remove`, `file move` or `file erase`. That of a directory has no size."""
 
     what: str
     reason: str

@@ -255,6 +255,16 @@ class Opens:
             self._end_unknown(row)
         return len(rows) == SWEEP_AT_ONCE
 
+    def end_left(self, file: int, version: int, limit: int) -> int:
+        """Ends some opens of a file or version whose sessions have ended, without a report. Returns their number."""
+        rows = self._state.db.execute(
+            f"SELECT {_COLUMNS} FROM opens WHERE left_ms > 0 AND (+inode = ? OR version = ?) ORDER BY 2, 1 LIMIT ?",
+            (file, version, limit),
+        ).fetchall()
+        for row in rows:
+            self._end(row, size=None, outcome=UNKNOWN)
+        return len(rows)
+
     # --- helpers -------------------------------------------------------------------------------------------------
     def _record_deferred(self, member: str, opens: Sequence[tuple[int, DeferredOpen]], reads_from: int) -> list[_Row]:
         """Audits the opens that are not recorded yet, advances the watermark, and returns the rows to insert."""

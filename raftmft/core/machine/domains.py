@@ -46,6 +46,7 @@ from raftmft.core.old_logs.handlers import OldCommands
 from raftmft.core.option_store import Options
 from raftmft.core.pause import RestorePause
 from raftmft.core.pulls.wiring import PullsDomain
+from raftmft.core.recalls.erasure import Erasures
 from raftmft.core.recalls.handlers import Recalls
 from raftmft.core.recalls.unrenamed import UnrenamedUploads
 from raftmft.core.renaming.handler import Renaming
@@ -141,6 +142,7 @@ class Domains:
             self.expectations,
             self.unrenamed,
         )
+        erasures = Erasures(context, fs, self.recalls, identity.sessions, rules.events, verdicts, self.erasure_marker)
         self.inline_uploads = InlineUploads(
             context,
             fs,
@@ -237,6 +239,7 @@ class Domains:
             self.rule_runs,
             self.resends,
             self.recalls,
+            erasures,
             self.inline_uploads,
             self.share_links,
             self.sendings,

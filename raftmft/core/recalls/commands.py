@@ -1,8 +1,8 @@
-"""The steps of `file remove` and `file move`. Paths are "/USER/path" or "/:FOLDER/path"."""
+"""The steps of `file remove`, `file move` and `file erase`. Paths are "/USER/path" or "/:FOLDER/path"."""
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_5, Command, Verdict, command
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_7, Command, Verdict, command
 
 
 @command(985, RELEASE_0_5)
@@ -33,5 +33,32 @@ class DirectoryRecall(Command):
     inode: int
     to: str = ""
     to_tree: int = 0
+    reason: str = ""
+    actor: str = ""
+
+
+@command(1320, RELEASE_0_7)
+class FileErase(Command):
+    """Erases a file, link or directory if it still is `inode` at `version`, but not its versions. If `inode` is 0, it
+    erases that row of `kept` instead, whose own path `path` must be.
+
+    Value: like that of FileRecall or DirectoryRecall.
+    """
+
+    path: str
+    inode: int
+    version: int
+    reason: str = ""
+    actor: str = ""
+
+
+@command(1321, RELEASE_0_7)
+class PathErase(Command):
+    """Erases the unfinished uploads to a path, and excludes the past at and below it from restores. It also ends the
+    events and downloads of a `version` that no file there has any more. Value: like that of FileRecall.
+    """
+
+    path: str
+    version: int = 0
     reason: str = ""
     actor: str = ""

@@ -166,13 +166,19 @@ class Recalls:
         sessions = self._sessions.end_each(sorted({*readers, *(session for _, session in writers)}), SESSION_ENDED)
         events = [] if command.keep_events else self._stop_events(command)
         again = AT_ONCE in (len(readers), len(writers), len(events))
-        for listed in () if command.keep_events else self._queries.lists(command.version):
+        events += [] if command.keep_events else self.leave_batches(command.version)
+        return {"sessions": sessions, "why": SESSION_ENDED, "events": events, "again": again}
+
+    def leave_batches(self, version: int) -> list[int]:
+        """Takes a version out of the batches that have not started, and returns their events."""
+        events = []
+        for listed in self._queries.lists(version):
             if batch := self._batches.unstarted(listed.event):
                 for entry in self._batches.entries(batch, "position = ?", listed.position):
                     self._batches.remove(batch, entry, "an administrator has removed it")
                     self._batches.add_gap(batch, entry.name, reason="was removed by an administrator")
                     events.append(batch.event)
-        return {"sessions": sessions, "why": SESSION_ENDED, "events": events, "again": again}
+        return events
 
     def _stop_events(self, command: FileRecall) -> list[int]:
         if self._queries.holds_events:
@@ -190,17 +196,23 @@ class Recalls:
         versions = []
         if namespace.count_names(inode) == 1:
             versions = [one for (one,) in self._rows("SELECT version FROM kept WHERE file = +? AND file > 0", inode)]
-            namespace.fresh.blocks.taken(inode)
-            namespace.fresh.forget(inode)
         self._exclusions.add_inode(inode, path, is_erased=False)
-        self._expectations.collection.recalled(source.text)
-        namespace.unlink(source.chain[-2], source.names[-1], inode, protect_ms=RESTORABLE_MS)
-        namespace.changed(source.chain[-2])
+        self.unlink(source, protect_ms=RESTORABLE_MS)
         if self._gate.policies.skips_trash(source.tree, path):
             self._gate.protect_content(
                 source.view.home, path, command.version, content, file.digest, file.mode, file.mtime, RESTORABLE_MS
             )
         self._hide(command, [*versions, *self._same_content(source, content, file.digest)])
+
+    def unlink(self, at: RecallLocation, *, protect_ms: int = 0, is_saved: bool = False) -> None:
+        """Removes a name, so that neither its sender nor an expected file waits for it. See `Namespace.unlink`."""
+        namespace = self._namespace
+        if namespace.count_names(at.inode) == 1:
+            namespace.fresh.blocks.taken(at.inode)
+            namespace.fresh.forget(at.inode)
+        self._expectations.collection.recalled(at.text)
+        namespace.unlink(at.chain[-2], at.names[-1], at.inode, protect_ms=protect_ms, is_saved=is_saved)
+        namespace.changed(at.chain[-2])
 
     def _same_content(self, at: RecallLocation, content: Manifest, digest: str) -> list[int]:
         """Returns the recent kept versions of a path that have this content. The file may have been sent twice."""
@@ -271,13 +283,18 @@ class Recalls:
         if command.to:
             target = self._queries.target(source.text, command.to, command.to_tree, is_directory=True)
             self._trash.make_directories(target.view, target.names, self._namespace.maker(source.inode))
-        if self._queries.is_needed(source):
-            return {"removed": False}
-        self._namespace.drop_name(source.chain[-2], source.names[-1])
-        self._rows("DELETE FROM inodes WHERE id = ?", source.inode)
-        self._namespace.changed(source.chain[-2])
-        self._record(command, MOVED if command.to else REMOVED, None, None)
-        return {"removed": True}
+        if is_removed := self.remove_directory(source):
+            self._record(command, MOVED if command.to else REMOVED, None, None)
+        return {"removed": is_removed}
+
+    def remove_directory(self, at: RecallLocation) -> bool:
+        """Removes a directory unless it is still needed. Returns whether it has."""
+        if self._queries.is_needed(at):
+            return False
+        self._namespace.drop_name(at.chain[-2], at.names[-1])
+        self._rows("DELETE FROM inodes WHERE id = ?", at.inode)
+        self._namespace.changed(at.chain[-2])
+        return True
 
     def _record(self, command: FileRecall | DirectoryRecall, what: str, size: int | None, digest: str | None) -> None:
         self._audit.record(

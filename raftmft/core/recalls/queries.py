@@ -24,6 +24,8 @@ RESTORABLE_DAYS = 30
 AT_ONCE = 200
 """The most sessions, events and kept versions that one log entry changes, each."""
 CHANGED = "it has changed since the preview; look at a new preview, and confirm that"
+NAMELESS_UPLOADS = "uploads WHERE NOT EXISTS (SELECT 1 FROM inodes i WHERE i.id = file AND nlink > 0)"
+"""Selects the uploads to a new name, and those whose file has been removed."""
 _OWN_EVENTS = "SELECT id, rule FROM events WHERE file_version = ?1 AND state != 'done' AND size"
 
 
@@ -55,6 +57,15 @@ class RecallLocation(NamedTuple):
     def missing(self) -> int:
         """The number of names at the end of the path that do not exist."""
         return len(self.names) + 1 - len(self.chain)
+
+    @property
+    def parent(self) -> int:
+        """The directory of the path, or 0 if it has none."""
+        return self.chain[len(self.names) - 1] if self.names and self.missing < 2 else 0
+
+    def contains(self, location: str) -> bool:
+        """Returns whether a location is at or below the path."""
+        return f"{location}/".startswith(f"{self.text}/")
 
 
 class ListedEvent(NamedTuple):
@@ -151,13 +162,14 @@ class RecallQueries:
             )
         ]
 
-    def writers(self, file: int) -> list[tuple[int, int]]:
-        """Returns (upload, session) for the uploads that overwrite a file or copy from it."""
+    def writers(self, file: int, version: int = -1) -> list[tuple[int, int]]:
+        """Returns (upload, session) for the uploads that overwrite a file, or copy from it or from a version."""
         return self._rows(
             "SELECT id, session FROM uploads WHERE file = +?1 AND file > 0 UNION SELECT id, session FROM "
-            "sources CROSS JOIN uploads ON id = upload WHERE inode = ?1 AND inode > 0 ORDER BY 1 "
-            "LIMIT ?2",
+            "sources CROSS JOIN uploads ON id = upload WHERE inode = ?1 AND inode > 0 OR version = ?2 ORDER BY 1 "
+            "LIMIT ?3",
             file,
+            version,
             AT_ONCE,
         )
 

@@ -18,8 +18,8 @@ from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import KeptDrop, RetentionCheck, RetentionStep, TrashEvict
-from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, TreePolicy
+from raftmft.core.retention.prediction import check_kept
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -101,18 +101,7 @@ class Expiry:
         if not rows or (policy := self._policies.get(rows[0][0])) is None:
             raise Refuse(Code.NOT_FOUND, no_version(version))
         _, path, kept_ms, digest = rows[0]
-        if policy.holds:
-            raise Protected(
-                Code.CONFLICT,
-                f"{policy.path} has a legal hold, so its versions and trash stay; see raftmft hold list",
-                policy.path + path,
-            )
-        if policy.write_once_s and self._state.now_ms - kept_ms < 1000 * policy.write_once_s:
-            raise Protected(
-                Code.CONFLICT,
-                f"{policy.path} is write-once, so this entry stays for that period; see raftmft retention list",
-                policy.path + path,
-            )
+        check_kept(policy, policy.path + path, self._state.now_ms - kept_ms)
         self._rows("DELETE FROM kept WHERE version = ?", version)
         self._policies.count_kept(policy.tree, -1, -content.size)
         self._audit.record(

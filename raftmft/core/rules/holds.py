@@ -44,9 +44,11 @@ def is_fragment(event: Event) -> bool:
     return event.is_provisional and event.delay_ms == HELD_MS
 
 
-def of_file(db: sqlite3.Connection, file: int, version: int, limit: int) -> list[tuple[int, str]]:
-    """Returns (event, rule) for the events that could still deliver a version, or any content of an inode, and that
-    are not HELD. Batches that have not started are omitted, because a file can leave them.
+def of_file(
+    db: sqlite3.Connection, file: int, version: int, limit: int, *, with_held: bool = False
+) -> list[tuple[int, str]]:
+    """Returns (event, rule) for the events that could still deliver a version, or any content of an inode. Batches
+    that have not started are omitted, because a file can leave them.
     """
     return db.execute(
         "SELECT id, rule FROM events WHERE id IN ("
@@ -56,8 +58,8 @@ def of_file(db: sqlite3.Connection, file: int, version: int, limit: int) -> list
         "SELECT event FROM event_results WHERE max(file_version, 1) = ?2 UNION "
         "SELECT event FROM event_files f WHERE file_version = ?2 AND NOT EXISTS (SELECT 1 FROM batch_names n "
         "WHERE n.event = f.event AND f.step = 0 AND n.position = f.position)"
-        ") AND +state != 'done' AND hold != ?3 ORDER BY id DESC LIMIT ?4",
-        (file, version, HELD, limit),
+        ") AND +state != 'done' AND hold IS NOT ?3 ORDER BY id DESC LIMIT ?4",
+        (file, version, None if with_held else HELD, limit),
     ).fetchall()
 
 

@@ -399,15 +399,16 @@ class BackupTargetsApi:
 
     async def _snapshots(self, call: Call) -> Any:
         await self._epoch.barrier()
-        return await self._listing(self._access.require(call.path["name"]), call.query.get("limit", DEFAULT_SNAPSHOTS))
+        return await self.listing(self._access.require(call.path["name"]), call.query.get("limit", DEFAULT_SNAPSHOTS))
 
     async def _may_have_more(self, target: BackupTarget, snapshots: int) -> bool:
         """Returns False only if the target answers, and has at most this many snapshots."""
         with suppress(RaftmftError):
-            return bool((await self._listing(target, 1))["total"] > snapshots)
+            return bool((await self.listing(target, 1))["total"] > snapshots)
         return True
 
-    async def _listing(self, target: BackupTarget, newest: int) -> Any:
+    async def listing(self, target: BackupTarget, newest: int = MAX_SNAPSHOTS) -> Any:
+        """Describes the newest snapshots of a target. Raises RaftmftError."""
         async with self._opened(*self._access.unseal(target)) as agent:
             return await agent.call(
                 f"{SNAPSHOTS}:listing",

@@ -122,6 +122,7 @@ class BackupFeature(Feature):
             ),
             access,
         )
+        self.targets = BackupTargetsApi(machine, epoch, self._service, node.settings.name)
         self._copier = Copier(
             node.me,
             node.state,
@@ -190,7 +191,7 @@ class BackupFeature(Feature):
         return [
             *RecreationApi(self._recreation).operations(),
             *BackupsApi(state, epoch, node.snapshotter, node.snapshots, reader).operations(),
-            *BackupTargetsApi(self._machine, epoch, self._service, node.settings.name).operations(),
+            *self.targets.operations(),
             *RestoreApi(state, epoch, self._service.access).operations(),
         ]
 

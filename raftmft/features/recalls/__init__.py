@@ -1,1 +1,1 @@
-"""`file remove` and `file move`: their plans, previews and routes. core/recalls applies each step."""
+"""`file remove`, `file move` and `file erase`: their plans, previews and routes. core/recalls applies each step."""

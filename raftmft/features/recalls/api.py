@@ -1,4 +1,4 @@
-"""Admin API operations that remove and move files, and their previews."""
+"""Admin API operations that remove, move and erase files, and their previews."""
 
 from __future__ import annotations
 
@@ -15,13 +15,16 @@ from raftmft.core.recalls.queries import CHANGED
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
 from raftmft.features.base import Node
+from raftmft.features.recalls.backups import SnapshotLister, in_backups
 from raftmft.features.recalls.effects import Effects
+from raftmft.features.recalls.erasure_effects import ErasureEffects, review_of
 from raftmft.features.recalls.execution import RESULT, Execution
 from raftmft.features.recalls.exposure import DOWNLOAD, Exposure, exposure_of
-from raftmft.features.recalls.plan import Item, RecallPlan, RecallRequest, make_plan
+from raftmft.features.recalls.items import Item
+from raftmft.features.recalls.plan import RecallPlan, RecallRequest, make_plan
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.impact import SHAPE, Impact
 from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
@@ -38,19 +41,23 @@ _FLAGS = (
 )
 _REMOVE = (_PATH, Field("version", "whole", "hide this former version or trash entry from users instead"), *_FLAGS)
 _MOVE = (_PATH, replace(_PATH, name="to", help="the new path or, with a final slash, the new directory"), *_FLAGS)
+_ERASE = (_PATH, Field("version", "whole", "erase only this former version or trash entry"), _FLAGS[0])
+_REASON = Field("reason", "text", "the reason, for the audit log", most=MAX_REASON_CHARS)
 _CONFIRMATION = (
-    Field("reason", "text", "the reason, for the audit log", most=MAX_REASON_CHARS),
+    _REASON,
     Field("fingerprint", "text", "from the preview; the request is refused if the files have changed"),
 )
 
 
 class RecallsApi:
-    """The operations behind `raftmft file remove` and `file move`."""
+    """The operations behind `raftmft file remove`, `file move` and `file erase`."""
 
-    def __init__(self, node: Node, transfers: Transfers) -> None:
+    def __init__(self, node: Node, transfers: Transfers, list_snapshots: SnapshotLister) -> None:
         self._node = node
         self._machine = node.state.machine
         self._transfers = transfers
+        self._list_snapshots = list_snapshots
+        self._erasures: dict[str, Execution] = {}
 
     def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
@@ -73,6 +80,32 @@ class RecallsApi:
                 OPERATOR,
                 body=(*_MOVE, *_CONFIRMATION),
             ),
+            ApiOperation(
+                "POST",
+                f"{V1}/file/erase",
+                "Erase a file or directory permanently, with its versions and trash",
+                self._erase,
+                {**RESULT, "unconfirmed": [str], "notes": [str]},
+                body=(*_ERASE, replace(_REASON, required=True)),
+            ),
+            ApiOperation(
+                "GET",
+                f"{V1}/file/erase",
+                "Show the progress of an erasure on this node",
+                self._progress,
+                {"done": int, "total": int},
+                ADMIN,
+                query=(_PATH,),
+            ),
+            ApiOperation(
+                "GET",
+                f"{V1}/impact/file-erase",
+                "Preview `raftmft file erase`: copies, past deliveries and backups",
+                self._preview_erasure,
+                PREVIEW,
+                ADMIN,
+                query=_ERASE,
+            ),
             *(
                 ApiOperation(
                     "GET",
@@ -93,7 +126,9 @@ class RecallsApi:
             return plan, Effects(view, plan, now_ms()).impact()
 
         # The state is read first, so a download that ends meanwhile appears twice instead of not at all.
-        plan, impact = await self._read(examine)
+        return await self._with_exposure(*await self._read(examine))
+
+    async def _with_exposure(self, plan: RecallPlan, impact: Impact) -> Any:
         exposure = await self._exposure(plan.of_kind(FILE))
         exposure.add_to(impact)
         return {**impact.document(), **exposure.document(), "fingerprint": plan.fingerprint}
@@ -106,6 +141,39 @@ class RecallsApi:
         if fingerprint not in (None, plan.fingerprint):
             raise Rejected(Code.CONFLICT, f"{clipped(plan.source.text)}: {CHANGED}")
         return await Execution(self._machine, self._node.epoch, self._node.inspector, plan, reason, call.actor).run()
+
+    async def _preview_erasure(self, call: Call) -> Any:
+        def examine(view: ConfigView) -> tuple[RecallPlan, Impact]:
+            plan = make_plan(view, RecallRequest(**call.query, erases=True))
+            return plan, ErasureEffects(view, plan, now_ms()).impact()
+
+        plan, impact = await self._read(examine)
+        if not plan.refusal:
+            impact.review = review_of(plan).document()
+            impact.warnings += await in_backups(self._machine, self._list_snapshots, plan, now_ms())
+        return await self._with_exposure(plan, impact)
+
+    async def _erase(self, call: Call) -> Any:
+        fields = dict(call.body)
+        if not (reason := fields.pop("reason").strip()):
+            raise Rejected(Code.INVALID, "an erasure needs a reason, for the audit log")
+        plan = await self._read(lambda view: make_plan(view, RecallRequest(**fields, erases=True)))
+        if not plan.refusal:
+            call.confirmation.require(review_of(plan))
+        execution = Execution(self._machine, self._node.epoch, self._node.inspector, plan, reason, call.actor)
+        self._erasures[fields["path"]] = execution
+        try:
+            result = await execution.run()
+        finally:
+            self._erasures.pop(fields["path"], None)
+        waiting = self._machine.erasure_marker.unconfirmed()
+        members = sorted(member.name for member in self._machine.members.list() if member.id in waiting)
+        note = f"These members have yet to confirm that it has left their disks: {', '.join(members)}."
+        return {**result, "unconfirmed": members, "notes": [f"{note} See raftmft status."] if members else []}
+
+    async def _progress(self, call: Call) -> Any:
+        execution = self._erasures.get(call.query["path"])
+        return execution.progress if execution else {"done": 0, "total": 0}
 
     async def _exposure(self, files: list[Item]) -> Exposure:
         found = Exposure(gaps=["the transfer index of this node is not up to date; see raftmft transfer list"])

@@ -117,14 +117,14 @@ class Effects:
         elif own:
             impact.count("events", Amount(len(own)))
             verb = "Holds" if self._queries.holds_events else "Drops"
-            impact.warnings.append(f"{verb} the unfinished {_events(own)}. A running action may still finish.")
+            impact.warnings.append(f"{verb} the unfinished {events_text(own)}. A running action may still finish.")
         if batches - continuing:
             impact.warnings.append(
-                f"Leaves the waiting batch in {_events(batches - continuing)}. A batch with a "
+                f"Leaves the waiting batch in {events_text(batches - continuing)}. A batch with a "
                 "marker then needs the correct file, or raftmft event close."
             )
         if continuing:
-            impact.warnings.append(f"Can still be delivered by {_events(continuing)}; see raftmft event drop.")
+            impact.warnings.append(f"Can still be delivered by {events_text(continuing)}; see raftmft event drop.")
 
     def _remaining(self) -> Iterator[str]:
         gate = self._view.fs.namespace.gate
@@ -221,5 +221,6 @@ class Effects:
         }
 
 
-def _events(events: set[tuple[int, str]]) -> str:
+def events_text(events: set[tuple[int, str]]) -> str:
+    """Names events, each given with its rule."""
     return some_of(f"event {number} of rule {rule}" for number, rule in events)

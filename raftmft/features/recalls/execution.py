@@ -8,16 +8,18 @@ from typing import Any
 
 import trio
 
-from raftmft.core.fs.namespace import DIRECTORY, FILE
+from raftmft.core.command import Command
+from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK
 from raftmft.core.identity.commands import SessionKill
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code, Rejection
-from raftmft.core.recalls.commands import DirectoryRecall, FileRecall
+from raftmft.core.recalls.commands import DirectoryRecall, FileErase, FileRecall, PathErase
 from raftmft.core.rules import holds
 from raftmft.core.rules.commands import EventsHold
 from raftmft.core.rules.events import MAX_RETRIED
 from raftmft.core.state import Refuse
-from raftmft.features.recalls.plan import Item, RecallPlan, explained
+from raftmft.features.recalls.items import PATH, UNFINISHED, Item
+from raftmft.features.recalls.plan import RecallPlan, explained
 from raftmft.features.retention.file_restore.execution import COMMAND_LIMIT_S
 from raftmft.features.retention.file_restore.support import for_each
 from raftmft.node.config.impact import some_of
@@ -54,6 +56,11 @@ class Execution:
         self._warnings: list[str] = []
         self._refusals: list[Rejection] = []
 
+    @property
+    def progress(self) -> dict[str, int]:
+        """The numbers of the steps that are done, and of all steps."""
+        return {"done": len(self._done), "total": len(self._plan.items)}
+
     async def run(self) -> dict[str, Any]:
         """Returns RESULT. Raises Rejected if anything is refused, and RaftmftError if the cluster fails."""
         plan = self._plan
@@ -64,7 +71,9 @@ class Execution:
             self._refusals.append(plan.refusal)
         if not self._refusals:
             await self._hold_copies(files)
-            await for_each(files, self._step)
+            # Uploads end first, so that none is published behind the erasure.
+            await for_each(plan.of_kind(PATH) + plan.of_kind(UNFINISHED), self._step)
+            await for_each(files + plan.of_kind(LINK) if plan.request.erases else files, self._step)
             if self._done and self._machine.options.opens_are_deferred:
                 await self._end_late_readers()
         for _, level in groupby(reversed(plan.of_kind(DIRECTORY)), lambda item: item.path.count("/")):
@@ -72,12 +81,13 @@ class Execution:
                 await for_each(list(level), self._step)
         if self._refusals:
             done = sum(file in self._done for file in files)
-            progress = f"{done} of {counted(len(files), 'file')} {'moved' if plan.target else 'removed'}; " * bool(done)
+            verb = "erased" if plan.request.erases else "moved" if plan.target else "removed"
+            progress = f"{done} of {counted(len(files), 'file')} {verb}; " * bool(done)
             raise Rejected(self._refusals[0].code, progress + self._refusals[0].text)
-        if self._remaining:
+        if remaining := set(self._remaining) - {plan.source.tree_name}:
             self._warnings.append(
                 "these directories stay, because they are not empty, or a grant, an upload or a link "
-                f"needs them: {some_of(self._remaining)}"
+                f"needs them: {some_of(remaining)}"
             )
         return {
             "path": plan.source.text,
@@ -90,7 +100,7 @@ class Execution:
         }
 
     async def _hold_copies(self, files: list[Item]) -> None:
-        if self._plan.request.keep_events or not self._machine.events.follow_rules:
+        if self._plan.request.keep_events or self._plan.request.erases or not self._machine.events.follow_rules:
             return
         inodes = {file.path: file.inode for file in files}
         events = await read_view(self._machine.path, lambda view: holds.of_copies(view.db, inodes))
@@ -103,7 +113,7 @@ class Execution:
         if item in self._done:
             return
         try:
-            rejection = await (self._file(item) if item.kind == FILE else self._directory(item))
+            rejection = await (self._directory(item) if item.kind == DIRECTORY else self._file(item))
         except Refuse as refusal:
             rejection = refusal.rejection
         if rejection is None:
@@ -111,21 +121,23 @@ class Execution:
         else:
             self._refusals.append(explained(item.path, rejection))
 
+    def _command(self, item: Item) -> Command:
+        request = self._plan.request
+        by = (self._reason, self._actor)
+        if item.kind in (PATH, UNFINISHED):
+            return PathErase(item.path, item.version, *by)
+        if request.erases:
+            return FileErase(item.path, item.inode, item.version, *by)
+        if item.kind == DIRECTORY:
+            return DirectoryRecall(item.path, item.inode, item.to, self._to_tree, *by)
+        return FileRecall(item.path, item.inode, item.version, item.to, self._to_tree, request.keep_events, *by)
+
     async def _file(self, item: Item) -> Rejection | None:
-        command = FileRecall(
-            item.path,
-            item.inode,
-            item.version,
-            item.to,
-            self._to_tree,
-            self._plan.request.keep_events,
-            self._reason,
-            self._actor,
-        )
+        command = self._command(item)
         for _ in range(MAX_ROUNDS):
             outcome = await self._epoch.execute(command, timeout_s=COMMAND_LIMIT_S)
             if outcome.rejection is not None:
-                if outcome.rejection.code != Code.UNINSPECTED:
+                if outcome.rejection.code != Code.UNINSPECTED or not isinstance(command, FileRecall):
                     return outcome.rejection
                 if (case := self._machine.recalls.case_of(command)) is not None:
                     command = replace(command, verdict=await self._inspector.judge(case))
@@ -156,8 +168,7 @@ class Execution:
                 self._warnings = ["a download began just before the command, and was ended; see raftmft transfer list"]
 
     async def _directory(self, item: Item) -> Rejection | None:
-        command = DirectoryRecall(item.path, item.inode, item.to, self._to_tree, self._reason, self._actor)
-        outcome = await self._epoch.execute(command, timeout_s=COMMAND_LIMIT_S)
+        outcome = await self._epoch.execute(self._command(item), timeout_s=COMMAND_LIMIT_S)
         if outcome.ok and not outcome.value["removed"]:
             self._remaining.append(item.path)
         return outcome.rejection

@@ -9,7 +9,7 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.features.recalls.effects import MAX_EXAMINED
-from raftmft.features.recalls.plan import Item
+from raftmft.features.recalls.items import Item
 from raftmft.features.transfers.builder import warnings_of
 from raftmft.features.transfers.database import first_key
 from raftmft.features.transfers.indexing.places import Places

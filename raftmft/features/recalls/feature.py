@@ -1,7 +1,8 @@
-"""Declares the removal and the moving of files by administrators."""
+"""Declares the removal, moving and erasure of files by administrators."""
 
 from __future__ import annotations
 
+from raftmft.features.backup.feature import BackupFeature
 from raftmft.features.base import Feature
 from raftmft.features.recalls.api import RecallsApi
 from raftmft.features.recalls.revocations import revocations
@@ -16,4 +17,6 @@ class RecallsFeature(Feature):
     revocations = staticmethod(revocations)
 
     def operations(self) -> list[ApiOperation]:
-        return RecallsApi(self._node, self._node.features.get(TransfersFeature).index).operations()
+        features = self._node.features
+        list_snapshots = features.get(BackupFeature).targets.listing
+        return RecallsApi(self._node, features.get(TransfersFeature).index, list_snapshots).operations()

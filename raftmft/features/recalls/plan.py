@@ -8,12 +8,15 @@ from typing import NamedTuple
 
 from raftmft.core.fs.admission import Admission, Space, check_space
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK
+from raftmft.core.levels import RELEASE_0_7, not_yet
 from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.recalls.queries import RecallLocation, RecallQueries
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
 from raftmft.core.retention.prediction import predict_protection
 from raftmft.core.state import Refuse
+from raftmft.features.recalls.erasure import check_kept_item, kept_items, remains
+from raftmft.features.recalls.items import PATH, UNFINISHED, Item
 from raftmft.node.config.view import ConfigView
 from raftmft.text.display import clipped
 
@@ -29,18 +32,7 @@ class RecallRequest(NamedTuple):
     version: int = 0
     recursive: bool = False
     keep_events: bool = False
-
-
-class Item(NamedTuple):
-    """A file, a directory or, if `inode` is 0, a kept version. `to` is empty for a removal."""
-
-    path: str
-    to: str
-    kind: int
-    inode: int
-    version: int
-    size: int
-    digest: str
+    erases: bool = False
 
 
 @dataclass(slots=True)
@@ -63,6 +55,8 @@ class RecallPlan:
 
 def make_plan(view: ConfigView, request: RecallRequest) -> RecallPlan:
     """Returns the plan. Raises Refuse if the request names nothing that can be recalled."""
+    if request.erases and view.level < RELEASE_0_7:
+        raise Refuse(Code.CONFLICT, not_yet(RELEASE_0_7, view.level))
     queries = RecallQueries(view.context.state, view.fs)
     source = queries.locate(request.path)
     if request.version:
@@ -70,6 +64,10 @@ def make_plan(view: ConfigView, request: RecallRequest) -> RecallPlan:
         plan = RecallPlan(
             request, source, None, [Item(source.text, "", FILE, 0, request.version, content.size, digest)]
         )
+        if request.erases:
+            plan.items = kept_items(view, [request.version])
+    elif request.erases:
+        plan = RecallPlan(request, source, None, _to_erase(view, queries, source, request.recursive))
     else:
         _check_source(view, queries, source, request.recursive)
         target = None if request.to is None else _destination(queries, source, request.to)
@@ -80,6 +78,18 @@ def make_plan(view: ConfigView, request: RecallRequest) -> RecallPlan:
         summary.update(ascii(tuple(item)).encode())
     plan.fingerprint = summary.hexdigest()[:32]
     return plan
+
+
+def _to_erase(view: ConfigView, queries: RecallQueries, source: RecallLocation, recursive: bool) -> list[Item]:
+    shown = clipped(source.text)
+    entries = _walk(view, source, "") if source.inode else []
+    items = remains(view, source, entries) + entries
+    if not items:
+        queries.check_not_mounted(source)
+        raise Refuse(Code.NOT_FOUND, f"there is no {shown}, not even in the trash; see raftmft file list")
+    if not recursive and (source.kind == DIRECTORY or any(item.path.startswith(f"{source.text}/") for item in items)):
+        raise Refuse(Code.IS_A_DIRECTORY, f"{shown} is or was a directory; add --recursive to erase everything in it")
+    return [Item(source.text, "", PATH), *items]
 
 
 def _check_source(view: ConfigView, queries: RecallQueries, source: RecallLocation, recursive: bool) -> None:
@@ -142,19 +152,24 @@ def _predict(view: ConfigView, queries: RecallQueries, plan: RecallPlan) -> None
     target = plan.target
     namespace = view.fs.namespace
     subject = source.text
+    erases = plan.request.erases
     new_directories = 0
     try:
         for item in plan.items:
-            if item.kind == LINK:
+            if item.kind == LINK and not erases:
                 continue
             subject = item.path
-            at = queries.locate(item.path)
             try:
-                predict_protection(namespace.gate, at.tree, at.chain[-1], is_directory=at.kind != FILE)
+                if erases and item.kind == FILE and not item.inode:
+                    check_kept_item(view, item, view.context.state.now_ms)
+                    continue
+                at = queries.locate(item.path)
+                is_directory = item.kind in (PATH, UNFINISHED) or at.kind in (DIRECTORY, None)
+                predict_protection(namespace.gate, at.tree, at.chain[-1], is_directory=is_directory)
             except Refuse:
                 plan.protected = item
                 raise
-            if item.inode:
+            if item.inode and not erases:
                 view.fs.uploads.check_settled(at.chain[-2], at.names[-1])
             if target:
                 there = queries.target(item.path, item.to, target.tree, is_directory=item.kind == DIRECTORY)

@@ -24,6 +24,7 @@ _NOUNS = {
     "files": ("file", "files"),
     "versions": ("former version", "former versions"),
     "trash": ("file in the trash", "files in the trash"),
+    "kept": ("former version or trash entry", "former versions and trash entries"),
     "held_files": ("file waiting for inspection", "files waiting for inspection"),
     "partials": ("partial upload", "partial uploads"),
     "events": ("unfinished event", "unfinished events"),

@@ -1,11 +1,13 @@
-"""A world that stands in for the node behind the API of `file remove` and `file move`."""
+"""A world that stands in for the node behind the API of `file remove`, `file move` and `file erase`."""
 
 from types import SimpleNamespace
 
 import pytest
 
 from raftmft.core import commands as c
+from raftmft.errors import YES
 from raftmft.features.recalls.api import RecallsApi
+from raftmft.node.consequences.confirmation import Confirmation
 from raftmft.node.runtime.errors import Rejected
 from tests.support.core.retention_world import ONE
 from tests.support.core.transfers_world import Indexed
@@ -15,6 +17,7 @@ class Recalling(Indexed):
     """Requests go to the real handlers of the routes. `verdict` is the answer of all inspectors."""
 
     verdict = c.Verdict()
+    snapshots = ()
 
     async def execute(self, command, timeout_s):
         return self.apply(command)
@@ -28,13 +31,22 @@ class Recalling(Indexed):
     async def read_index(self, work):
         return work(self.indexed())
 
-    async def _call(self, route, fields):
-        api = RecallsApi(SimpleNamespace(state=self, epoch=self, inspector=self), SimpleNamespace(read=self.read_index))
-        (found,) = (one for one in api.operations() if one.path.endswith(route + "re" * ("to" not in fields) + "move"))
-        return await found.handler(SimpleNamespace(query=fields, body=fields, actor=ONE))
+    async def list_snapshots(self, target):
+        return {"snapshots": self.snapshots}
 
-    async def preview(self, path, **fields):
-        impact = await self._call("/impact/file-", {"path": path, **fields})
+    async def _call(self, route, fields, verb="", answer=""):
+        node = SimpleNamespace(state=self, epoch=self, inspector=self)
+        api = RecallsApi(node, SimpleNamespace(read=self.read_index), self.list_snapshots)
+        verb = verb or ("move" if "to" in fields else "remove")
+        found = next(one for one in api.operations() if one.path.endswith(route + verb))
+        call = SimpleNamespace(query=fields, body=fields, actor=ONE, confirmation=Confirmation(ONE, answer))
+        return await found.handler(call)
+
+    async def erase(self, path, answer=YES, reason="request 17", **fields):
+        return await self._call("/file/", {"path": path, "reason": reason, **fields}, "erase", answer)
+
+    async def preview(self, path, verb="", **fields):
+        impact = await self._call("/impact/file-", {"path": path, **fields}, verb)
         return impact | {"text": "\n".join(impact["lines"] + impact["warnings"])}
 
     async def recall(self, path, **fields):

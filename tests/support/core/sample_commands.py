@@ -238,6 +238,8 @@ FULL: dict[type[c.Command], c.Command] = {
             "as of",
             "root",
         ),
+        c.FileErase("/ann/a", 7, 7, "request 17", "root"),
+        c.PathErase("/ann/a", 7, "request 17", "root"),
         c.FileRecall("/ann/a", 7, 7, "/bob/a", 2, False, "wrong partner", "root"),
         c.DirectoryRecall("/ann/d", 8, "/bob/d", 2, "wrong partner", "root"),
         c.ImportRemove(-3, (((b"a", b"b"), "stamp"),), "root"),

@@ -6,6 +6,8 @@ import re
 
 from raftmft.core.audit.kinds import (
     ALREADY_THERE,
+    ERASED,
+    ERASED_VERSION,
     FINAL_RENAME_REFUSED,
     HIDDEN,
     KEPT_VERSION,
@@ -165,16 +167,16 @@ class Changes:
         source = record.path
         detail = recall.reason and f": {recall.reason}"
         place = self._places.current(source)
-        if recall.what == HIDDEN:
+        if recall.what in (HIDDEN, ERASED_VERSION):
             if former := self._places.with_digest(source, record.digest, is_gone=True):
-                writer.step(former.upload, record, "hidden", source, detail=detail)
+                writer.step(former.upload, record, recall.what, source, detail=detail)
         elif record.target:
             if place:
                 self._places.vacate(place)
                 writer.step(place.upload, record, "redirected", record.target, source=source, detail=detail)
             self._put(record, record.target, place.upload if place else 0, mark_of(record.digest))
         elif place:
-            writer.leave(record, place, "recalled", source, detail)
+            writer.leave(record, place, "erased" if recall.what == ERASED else "recalled", source, detail)
 
     def _move_with_user(self, record: NumberedRecord, source: str, target: str) -> None:
         """The further `rename` records of the entry are those of the user's directories in shared folders."""

@@ -55,6 +55,8 @@ STEP_KINDS = {
     "recalled": StepKind("deleted", OK, "Removed from {location} by {who}{detail}", LEAVES),
     "redirected": StepKind("moved", OK, "Moved from {source} to {location} by {who}{detail}", ARRIVES | LEAVES),
     "hidden": StepKind("deleted", OK, "The retained version was hidden from users by {who}{detail}"),
+    "erased": StepKind("deleted", OK, "Erased from {location} by {who}{detail}", LEAVES),
+    "version erased": StepKind("deleted", OK, "The retained version was erased by {who}{detail}"),
     "sending deleted": StepKind("deleted", OK, "Deleted from {location} {detail}", LEAVES),
     "discarded": StepKind("deleted", FAILED, "Deleted from {location}, because {detail}", LEAVES),
     "tree removed": StepKind("deleted", OK, "Deleted from {location} when {who} removed the {detail}"),

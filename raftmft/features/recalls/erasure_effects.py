@@ -1,0 +1,105 @@
+"""Describes what an erasure destroys, and what still has its content afterward."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+from raftmft.core.erasure.marker import ERASED_WITHIN_S
+from raftmft.core.names import path_text
+from raftmft.core.recalls.queries import AT_ONCE
+from raftmft.core.rules import holds
+from raftmft.features.recalls.effects import Effects, events_text
+from raftmft.features.recalls.erasure import kept_items
+from raftmft.features.recalls.items import PATH, UNFINISHED
+from raftmft.features.recalls.plan import RecallPlan
+from raftmft.node.config.impact import Amount, Impact, some_of
+from raftmft.node.consequences.confirmation import Consequence, ConsequenceKind, Review
+
+MAX_COPIES = 1000
+_IN = "IN (SELECT value FROM json_each(?{}))"
+_HAS_CONTENT = (
+    f"(size {_IN.format(1)} AND (hex(ids) {_IN.format(2)} OR {{}} {_IN.format(3)}) OR version {_IN.format(4)})"
+)
+
+
+def review_of(plan: RecallPlan) -> Review:
+    """Returns what the administrator must confirm. Its token is valid for these very items."""
+    what = f"version {plan.request.version} of " if plan.request.version else ""
+    text = f"Erases {what}{plan.source.text} permanently. No restore brings it back."
+    return Review([Consequence(ConsequenceKind.LOSS, text, (plan.fingerprint,))])
+
+
+class ErasureEffects(Effects):
+    """The preview of an erasure, apart from its deliveries and backups."""
+
+    def impact(self) -> Impact:
+        """Returns the preview."""
+        plan = self._plan
+        if plan.refusal:
+            return Impact(refusal=plan.refusal.text)
+        impact = Impact()
+        kept = [file for file in self._files if not file.inode]
+        for kind, files in (("files", [file for file in self._files if file.inode]), ("kept", kept)):
+            impact.lose(kind, Amount(len(files), sum(file.size for file in files)), "Erases")
+        if earlier := {file.path for file in kept if not plan.source.contains(file.path)}:
+            impact.lines.append(f"That includes what is kept under earlier names: {some_of(earlier)}.")
+        if uploads := {item.path for item in plan.of_kind(UNFINISHED)}:
+            impact.lines.append(f"Erases unfinished and uninspected uploads: {some_of(uploads)}.")
+        if not plan.request.version and (links := self._links(plan.source.text, [one.inode for one in plan.items])):
+            impact.lines.append(f"No longer available through {some_of(links)}.")
+        self._add_events(impact)
+        impact.warnings += [*self._sessions(), *self._remaining(), *self._copies()]
+        impact.lines += [
+            f"The content leaves all disks within {ERASED_WITHIN_S // 60} minutes, or when a stopped member returns.",
+            "Names, sizes and checksums remain in the audit log.",
+        ]
+        return impact
+
+    def _add_events(self, impact: Impact) -> None:
+        items = [item for item in self._plan.items if item.version]
+        db = self._view.db
+        dropped = {
+            one for item in items for one in holds.of_file(db, item.inode, item.version, AT_ONCE, with_held=True)
+        }
+        lists = [one for item in items for one in self._queries.lists(item.version)]
+        impact.count("events", Amount(len(dropped)))
+        if dropped:
+            impact.warnings.append(f"Drops the unfinished {events_text(dropped)}. A running action may still finish.")
+        if started := {one[:2] for one in lists} & dropped:
+            impact.warnings.append(f"The other files of {events_text(started)} then need raftmft rule run.")
+        if waiting := {one[:2] for one in lists} - dropped:
+            impact.warnings.append(f"Leaves the waiting batch in {events_text(waiting)}.")
+
+    def _copies(self) -> Iterator[str]:
+        """Reads all files of the cluster, because no index has their content."""
+        view = self._view
+        files = [file for file in self._files if file.size]
+        query = "SELECT hex(ids) FROM inodes WHERE id = ? UNION SELECT hex(ids) FROM kept WHERE version = ?"
+        content = (
+            json.dumps([file.size for file in files]),
+            json.dumps([ids for file in files for (ids,) in view.rows(query, file.inode, file.version)]),
+            json.dumps([file.digest for file in files if file.digest]),
+            json.dumps([item.version for item in self._plan.of_kind(PATH) if item.version]),
+        )
+
+        def others(table: str, key: str, erased: list[int], digest: str = "digest") -> list[int]:
+            condition = f"{_HAS_CONTENT.format(digest)} AND {key} NOT {_IN.format(5)} LIMIT {MAX_COPIES}"
+            rows = view.rows(f"SELECT {key} FROM {table} WHERE {condition}", *content, json.dumps(erased))
+            return [number for (number,) in rows]
+
+        namespace = view.fs.namespace
+        copies = {
+            view.policies.path_of(namespace.tree_of(file)) + path_text(names)
+            for file in others("inodes", "id", [file.inode for file in files])
+            if (names := namespace.gate.path_of(file))
+        }
+        kept = others("kept", "version", [file.version for file in files if not file.inode])
+        copies.update(f"{item.path} (version {item.version})" for item in kept_items(view, kept))
+        if copies:
+            yield f"These copies keep the content on disk until you erase them too: {some_of(copies)}."
+        if messages := others("as2_contents", "coalesce(message, 0)", [0], "NULL"):
+            yield (
+                f"The evidence of AS2 messages ({some_of(map(str, messages))}) keeps the content on disk until it "
+                "expires, but exports no longer include it."
+            )
