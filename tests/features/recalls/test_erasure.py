@@ -72,7 +72,7 @@ async def test_a_directory_is_erased_with_everything_that_is_unfinished_or_open_
     site.checkpoint(writer, site.begin(writer, "f/d/live")["upload"], 13)
     spec = ResumableSpec(b"k" * 16, path("f/d/tus"), 100, False, None, "")
     site.checkpoint(browser, site.ok(c.ResumableCreate(browser, spec, True))["upload"], 14)
-    inspections.rule(site)
+    inspections.rule(site, hold=True)
     inspections.hold(site, "f/d/pending")
     assert "/:f/d/live, /:f/d/partial, /:f/d/pending, /:f/d/tus" in await preview_text(site, "/:f/d", recursive=True)
     done = await site.erase("/:f/d", recursive=True)
