@@ -14,6 +14,7 @@
 //   trial      the body of a dry run, whose result is shown first
 //   trialIf    the dry run is made only if this field is set
 //   follow     a function that continues after the request, with its response, and returns the response to show
+//   progress   a function that asks the node for a line about the running request
 //   result     the keys of the response to show
 //   warns      instead of `result`: the response is shown only if it has `warnings`
 //   show       a function that returns the markup of a response or dry run, instead of the keys in `result`

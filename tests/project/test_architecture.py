@@ -95,7 +95,7 @@ FEATURE_USES = {
     "transfers": {"audit"},
     "retention": {"audit"},
     "backup": {"accounts", "audit", "retention"},
-    "recalls": {"retention", "transfers"},
+    "recalls": {"backup", "retention", "transfers"},
     "rules": {"audit", "backup", "connections", "expiring", "mail", "transfers"},
     "pulls": {"accounts", "connections", "rules"},
     "share_links": {"accounts", "mail"},

@@ -14,8 +14,8 @@ from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Moment, as_text
 from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, say, size_text
 from raftmft.cli.files.importing import import_files
-from raftmft.cli.files.trash import describe_tree, restore_all
 from raftmft.cli.files.recall import erase, move, remove
+from raftmft.cli.files.trash import describe_tree, restore_all
 from raftmft.cli.retention.file_restore import restore_as_of
 from raftmft.text.display import counted
 

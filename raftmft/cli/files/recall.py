@@ -150,10 +150,8 @@ def _recall(
 def _print_result(done: dict[str, Any], request: dict[str, Any]) -> None:
     path = done["path"]
     files = counted(done["files"], "file")
-    if "notes" in done:
-        line = " ".join(
-            (f"{path} is erased ({counted(done['files'], 'file or version', 'files and versions')}).", *done["notes"])
-        )
+    if "outcome" in done:
+        line = done["outcome"]
     elif done["to"]:
         line = f"{path} is moved to {done['to']} ({files})"
     elif request["version"]:

@@ -142,7 +142,9 @@ class Domains:
             self.expectations,
             self.unrenamed,
         )
-        erasures = Erasures(context, fs, self.recalls, identity.sessions, rules.events, verdicts, self.erasure_marker)
+        erasures = Erasures(
+            context, fs, trash, self.recalls, identity.sessions, rules.events, verdicts, self.erasure_marker
+        )
         self.inline_uploads = InlineUploads(
             context,
             fs,

@@ -28,6 +28,7 @@ from raftmft.core.recalls.handlers import MAX_REASON_CHARS, Recalls
 from raftmft.core.recalls.queries import AT_ONCE, CHANGED, NAMELESS_UPLOADS, RecallLocation, RecallQueries
 from raftmft.core.retention.enforcement.gate import HELD, Protected
 from raftmft.core.retention.prediction import check_kept
+from raftmft.core.retention.trash import TrashStore
 from raftmft.core.rules import holds
 from raftmft.core.rules.commands import EventFilesSweep, EventRetry
 from raftmft.core.rules.events import Events
@@ -45,6 +46,7 @@ class Erasures:
         self,
         context: Context,
         fs: FsDomain,
+        trash: TrashStore,
         recalls: Recalls,
         sessions: Sessions,
         events: Events,
@@ -54,6 +56,7 @@ class Erasures:
         self._state = context.state
         self._audit = context.audit
         self._fs = fs
+        self._trash = trash
         self._recalls = recalls
         self._sessions = sessions
         self._events = events
@@ -110,7 +113,7 @@ class Erasures:
         return released
 
     def _erase_path(self, command: PathErase) -> dict[str, Any]:
-        at = self._queries.locate(command.path)
+        at = self._queries.locate_with_removed(self._trash, command.path)
         if self._gate.latest_hold(at.chain[-1]):
             raise Protected(Code.PERMISSION, HELD, at.text)
         released = self._release(command, 0, self._drop_unfinished(command, at) if at.parent else [])

@@ -16,6 +16,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.restore.handlers import has_partials, is_busy
+from raftmft.core.retention.trash import TrashStore
 from raftmft.core.rules import holds
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -101,9 +102,14 @@ class RecallQueries:
             kind = found[1]
         return RecallLocation(tree_name, view, names, tuple(chain), kind)
 
+    def locate_with_removed(self, trash: TrashStore, where: str) -> RecallLocation:
+        """Like `locate`, but also accepts a path in a removed home or folder, where no inode exists."""
+        root, tree, names, view = trash.locate(where)
+        return self.locate(where) if view else RecallLocation(root, View(tree, 0), names, (0,), None)
+
     def check_not_mounted(self, at: RecallLocation) -> None:
         """Refuses a path of a home at which its user sees a shared folder."""
-        if at.tree > 0 and (shared := self._namespace.view(at.tree_name[1:]).label(at.names)):
+        if at.tree > 0 and at.view.home and (shared := self._namespace.view(at.tree_name[1:]).label(at.names)):
             raise Refuse(Code.INVALID, f"{at.tree_name[1:]} sees a shared folder at that path; give {clipped(shared)}")
 
     def target(self, source: str, to: str, tree: int, *, is_directory: bool) -> RecallLocation:

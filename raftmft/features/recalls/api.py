@@ -85,7 +85,7 @@ class RecallsApi:
                 f"{V1}/file/erase",
                 "Erase a file or directory permanently, with its versions and trash",
                 self._erase,
-                {**RESULT, "unconfirmed": [str], "notes": [str]},
+                {**RESULT, "unconfirmed": [str], "outcome": str},
                 body=(*_ERASE, replace(_REASON, required=True)),
             ),
             ApiOperation(
@@ -168,8 +168,11 @@ class RecallsApi:
             self._erasures.pop(fields["path"], None)
         waiting = self._machine.erasure_marker.unconfirmed()
         members = sorted(member.name for member in self._machine.members.list() if member.id in waiting)
-        note = f"These members have yet to confirm that it has left their disks: {', '.join(members)}."
-        return {**result, "unconfirmed": members, "notes": [f"{note} See raftmft status."] if members else []}
+        what = f"Version {plan.request.version} of " if plan.request.version else ""
+        outcome = f"{what}{plan.source.text} is erased."
+        if members:
+            outcome += f" These members have yet to confirm that it has left their disks: {', '.join(members)}."
+        return {**result, "unconfirmed": members, "outcome": outcome}
 
     async def _progress(self, call: Call) -> Any:
         execution = self._erasures.get(call.query["path"])

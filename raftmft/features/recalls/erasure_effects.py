@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from raftmft.core.erasure.marker import ERASED_WITHIN_S
 from raftmft.core.names import path_text
 from raftmft.core.recalls.queries import AT_ONCE
+from raftmft.core.retention.enforcement.removed_trees import former_path
 from raftmft.core.rules import holds
 from raftmft.features.recalls.effects import Effects, events_text
 from raftmft.features.recalls.erasure import kept_items
@@ -46,8 +47,15 @@ class ErasureEffects(Effects):
             impact.lines.append(f"That includes what is kept under earlier names: {some_of(earlier)}.")
         if uploads := {item.path for item in plan.of_kind(UNFINISHED)}:
             impact.lines.append(f"Erases unfinished and uninspected uploads: {some_of(uploads)}.")
-        if not plan.request.version and (links := self._links(plan.source.text, [one.inode for one in plan.items])):
+        if (
+            plan.source.inode
+            and not plan.request.version
+            and (links := self._links(plan.source.text, [one.inode for one in plan.items]))
+        ):
             impact.lines.append(f"No longer available through {some_of(links)}.")
+        for removed in self._view.fs.namespace.removed_trees.named(former_path(plan.source.tree_name)):
+            if removed.tree != plan.source.tree:
+                impact.warnings.append(f"The trash of {removed.path}, which had the same name, is not erased.")
         self._add_events(impact)
         impact.warnings += [*self._sessions(), *self._remaining(), *self._copies()]
         impact.lines += [

@@ -58,7 +58,8 @@ def make_plan(view: ConfigView, request: RecallRequest) -> RecallPlan:
     if request.erases and view.level < RELEASE_0_7:
         raise Refuse(Code.CONFLICT, not_yet(RELEASE_0_7, view.level))
     queries = RecallQueries(view.context.state, view.fs)
-    source = queries.locate(request.path)
+    trash = view.retention.trash_store
+    source = queries.locate_with_removed(trash, request.path) if request.erases else queries.locate(request.path)
     if request.version:
         content, digest = queries.kept(source, request.version)
         plan = RecallPlan(
@@ -163,7 +164,7 @@ def _predict(view: ConfigView, queries: RecallQueries, plan: RecallPlan) -> None
                 if erases and item.kind == FILE and not item.inode:
                     check_kept_item(view, item, view.context.state.now_ms)
                     continue
-                at = queries.locate(item.path)
+                at = source if item.path == source.text else queries.locate(item.path)
                 is_directory = item.kind in (PATH, UNFINISHED) or at.kind in (DIRECTORY, None)
                 predict_protection(namespace.gate, at.tree, at.chain[-1], is_directory=is_directory)
             except Refuse:

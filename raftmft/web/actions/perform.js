@@ -4,6 +4,8 @@ import { ask } from "../api.js";
 import { exactSize, localTime, quoted } from "../shared/format.js";
 import { T } from "../texts.js";
 
+const PROGRESS_EVERY_MS = 1000;
+
 /** Formats an API value as it would be typed into the field. */
 export function typedOf({ type, amount }, value) {
   if (Array.isArray(value)) return value.join("\n");
@@ -42,7 +44,10 @@ export async function perform(action, values, before, tell, signal) {
   if (action.run) return action.run({ path, values, tell, signal });
   const body = await bodyOf(action, values, before);
   const request = { body: Object.keys(body).length ? body : undefined, confirmation: values.confirmation };
-  const answer = await ask(method, path, request).then(action.reword);
+  // The request itself reports errors. A line that arrives after its end is dropped.
+  const report = () => action.progress(values).then((line) => timer && tell(line), () => {});
+  let timer = action.progress && setInterval(report, PROGRESS_EVERY_MS);
+  const answer = await ask(method, path, request).finally(() => { timer = clearInterval(timer); }).then(action.reword);
   return action.follow ? action.follow(answer, { body, isTrial: !!action.isTrial, tell, signal }) : answer;
 }
 
@@ -67,9 +72,10 @@ export async function bodyOf(action, values, before = {}) {
 /** Returns the dry run of an action that has a `trial`. */
 export const asTrial = (action) => ({ ...action, body: action.trial, isTrial: true });
 
-/** Returns the values that the action's preview depends on, or null if it has none or a required field is empty. */
+/** Returns the values that the action's preview depends on, or null if it has none or one of them is missing. */
 export function impactInput(action, values) {
-  if (!action.impact || action.fields.some(({ name, required }) => required && !isFilled(values[name]))) return null;
+  const isMissing = ({ name, required }) => required && name !== "reason" && !isFilled(values[name]);
+  if (!action.impact || action.fields.some(isMissing)) return null;
   if (!action.impact.includes("?")) return [];
   const parameters = action.impact.split("?")[1].split("&").map((parameter) => {
     const [key, text = `{${key}}`] = parameter.split("=");

@@ -18,6 +18,7 @@ const names = (all) => all.join(", ");
 const isFolder = (owner) => owner?.startsWith(":");
 const SORTS = { file: "name", kind: "kind", size: "size", mtime: "mtime" };
 const RECALLS = { file: ["fileMove", "fileRemove"], dir: ["subtreeMove", "subtreeRemove"] };
+const ERASURES = { file: "fileErase", link: "fileErase", dir: "subtreeErase" };
 
 function trail(path) {
   const steps = path.split("/").filter(Boolean);
@@ -92,7 +93,7 @@ function Directory({ path, contains, after }) {
         kind: word,
         size: (bytes, { kind }) => (kind === "file" ? size(bytes) : ""),
         mtime: (mtime) => when(mtime),
-        actions: (_, entry) => buttons(actions(entry), subject(entry), entry.name),
+        actions: (_, entry) => buttons([...actions(entry), ERASURES[entry.kind]], subject(entry), entry.name),
       }} />`;
 }
 
@@ -158,7 +159,8 @@ function Details({ path, first }) {
   const next = Number(first ?? 0) + PAGE_ROWS;
   const show = (file) => html`
     ${file.partial ? html`<p class="notice">${T.partial}</p>`
-      : pageActions(buttons(RECALLS.file, { path: `/${file.user}${file.path}` }, file.path.split("/").at(-1)))}
+      : pageActions(buttons([...RECALLS.file, "fileErase"], { path: `/${file.user}${file.path}` },
+        file.path.split("/").at(-1)))}
     ${facts({ health: badge(file.health), size: T.exactly(size(file.size), file.size), mtime: when(file.mtime),
       replicas: file.replicas, silent: names(file.silent) || T.none, digest: code(file.digest) || T.unknown })}
     <p class="links">
@@ -178,7 +180,9 @@ function Details({ path, first }) {
   const state = useAnswer("/file", { path, first, limit: PAGE_ROWS });
   const kept = useAnswer("/versions", { path, limit: 1 }).value?.versions[0];
   if (state.error && kept && !kept.replaced) {
-    return html`<p class="notice">${T.recalls.gone}</p><${Versions} path=${path} />`;
+    return html`
+      ${pageActions(buttons(["fileErase"], { path }, path))}
+      <p class="notice">${T.recalls.gone}</p><${Versions} path=${path} />`;
   }
   return html`<${Loaded} state=${state} show=${show} words="file show ${quoted(path)}" />`;
 }

@@ -9,7 +9,7 @@ import { badge, buttons, emptyState, href, link, List, text, when } from "../wid
 const SORTS = { path: "path", version: "version", size: "size", deleted: "since", kept_since: "since" };
 const recallOf = ({ removed_by: by, reason }) =>
   by && html`<small class="recalled">${text(T.recalls.hidden(by, reason))}</small>`;
-const actionsOf = (row) => ["fileRestore", row.removed_by === null && "versionHide"];
+const actionsOf = (row) => ["fileRestore", row.removed_by === null && "versionHide", "versionErase"];
 
 const useTree = (path) => useAnswer("/trash", { path, limit: 1 });
 
@@ -31,7 +31,7 @@ export function Trash({ path, contains, after }) {
   const { removed, namesakes = [] } = useTree(path).value?.tree ?? {};
   const subject = ({ path, version }) => ({ path, version });
   return html`
-    ${removed && html`<p class="notice">${T.files.removedTree}</p>`}
+    ${removed && html`<p class="notice">${T.files.removedTree}</p>${buttons(["subtreeErase"], { path }, path)}`}
     ${namesakes.map(namesake)}
     <${List} path="/trash" of="trash" query=${{ path, contains, after }} pagedBy="version" sorts=${SORTS}
       order="-deleted" label=${T.labels.trash_s} words="file trash ${quoted(path)}"
@@ -44,7 +44,7 @@ export function Trash({ path, contains, after }) {
         state: (_, row) => [badge(stateOf(row)), recallOf(row)],
         deleted: (_, { since }) => when(since),
         size,
-        actions: (_, row) => buttons(removed ? ["fileRestore"] : actionsOf(row), subject(row), row.path),
+        actions: (_, row) => buttons(removed ? ["fileRestore", "versionErase"] : actionsOf(row), subject(row), row.path),
       }} />`;
 }
 

@@ -89,6 +89,20 @@ async def test_a_whole_home_is_emptied_including_what_was_recalled(site):
     assert referenced(site) == []
 
 
+async def test_the_trash_of_a_removed_user_is_erased_apart_from_a_later_namesake(site):
+    site.send("a", 11)
+    site.send("b", 12)
+    address = f"/ann:removed:{site.machine.users.get('ann').uid}"
+    site.do("remove user ann", force=True)
+    assert (await site.erase("/ann/a"))["path"] == f"{address}/a"
+    assert referenced(site) == [12]
+    site.user("ann")
+    site.send("b", 13, site.login())
+    assert f"The trash of {address}, which had the same name" in await preview_text(site, "/ann/b")
+    await site.erase(address, recursive=True)
+    assert referenced(site) == [13]
+
+
 async def test_events_downloads_and_tombstones_are_erased_even_if_their_file_is_gone(site):
     site.ok(c.ConfigSet("trash.default_s", "0"))
     site.now_ms += 8 * DAY_MS
