@@ -23,6 +23,8 @@ _PURGED_GONE = "trash_purged_gone_ms"
 """The setting with the latest `gone_ms` of the trash that has given way."""
 _PURGED_UNTIL = "trash_purged_until_ms"
 """The setting with the time at which all of that trash would have been purged anyway."""
+_PURGED_TREE = "trash_purged_tree"
+"""The setting with the tree from which that time comes. If its period is shortened enough, nothing is missing."""
 _CLOCK = "(SELECT clock_ms FROM retention)"
 _UNLOCKED = f"""SELECT * FROM policies p WHERE kept_files AND NOT holds AND NOT EXISTS
     (SELECT 1 FROM histories h WHERE h.tree = p.tree AND restores > 0 AND pinned_until_ms > {_CLOCK})"""
@@ -53,19 +55,23 @@ class TrashPressure:
                 for policy in _giving_way(rows(f"{_UNLOCKED} AND tree = ?", tree)):
                     self._expiry.purge_one(policy, version, path, size, digest, is_early=True)
                     if not is_surplus:
-                        self._raise(_PURGED_GONE, gone_ms)
-                        self._raise(_PURGED_UNTIL, gone_ms + policy.kept_ms(gone_ms))
+                        self._record(policy, gone_ms)
         return {}
 
     def shortened_to_ms(self) -> int | None:
         """Returns how far back the default trash is complete, or None if it has its full period."""
-        for (now_ms,) in self._policies.rows("SELECT clock_ms FROM retention"):
-            if now_ms < self._settings.get(_PURGED_UNTIL, 0):
-                return int(now_ms) - self._settings.get(_PURGED_GONE, 0)
-        return None
+        if (policy := self._policies.get(self._settings.get(_PURGED_TREE, 0))) is None:
+            return None
+        now_ms: int = self._policies.rows("SELECT clock_ms FROM retention")[0][0]
+        reach_ms = now_ms - self._settings.get(_PURGED_GONE, 0)
+        return reach_ms if now_ms < self._settings.get(_PURGED_UNTIL, 0) and reach_ms < policy.trash_ms else None
 
-    def _raise(self, key: str, time_ms: int) -> None:
-        self._settings.put(key, max(time_ms, self._settings.get(key, 0)))
+    def _record(self, policy: TreePolicy, gone_ms: int) -> None:
+        settings = self._settings
+        if gone_ms + policy.trash_ms >= settings.get(_PURGED_UNTIL, 0) or self.shortened_to_ms() is None:
+            settings.put(_PURGED_UNTIL, gone_ms + policy.trash_ms)
+            settings.put(_PURGED_TREE, policy.tree)
+        settings.put(_PURGED_GONE, max(gone_ms, settings.get(_PURGED_GONE, 0)))
 
 
 def choose(reader: sqlite3.Connection, wanted_bytes: int) -> list[int]:
@@ -87,6 +93,8 @@ def purgeable_bytes(reader: sqlite3.Connection) -> int:
     def size_of(selection: str, tree: int) -> int:
         return int(reader.execute(f"SELECT coalesce(sum(size), 0) {selection}", (tree,)).fetchone()[0])
 
+    if not choose(reader, 1):  # the counters must never promise space that no purge can deliver
+        return 0
     # In a tree without versions, the counter saves reading the unprotected rows.
     return sum(
         size_of(_UNPROTECTED, policy.tree)

@@ -22,6 +22,7 @@ from itertools import batched
 import trio
 
 from raftmft.core.machine.database import open_reader
+from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.core.retention import pressure
 from raftmft.core.retention.commands import TrashGiveWay
 from raftmft.core.retention.expiry import FILES_AT_ONCE
@@ -37,6 +38,10 @@ from raftmft.node.runtime.tasks import idle_until
 LEAST_PERCENT = 6
 """The trash gives way when less of the disk is really left for content. It is above the limit for "filling"."""
 TARGET_PERCENT = 7
+MAX_SPARED_PERCENT = 4
+"""Up to this much, chunks that the sweep has had to spare count as free. A backup can protect all purged content for a
+while, and purging more would then destroy the trash for nothing.
+"""
 LOOK_EVERY_S = 0.25
 MEASURE_EVERY_S = 10.0
 """How often the size of the trash is updated while space is not short."""
@@ -110,7 +115,9 @@ class Headroom:
         """Returns what must be freed to leave this much of the disk, apart from space to replace the state."""
         disk = self._space.now
         state_bytes = 2 * os.path.getsize(self._machine.path)
-        return disk.size * percent // 100 + state_bytes + max(self._space.awaited_bytes, default=0) - disk.room
+        spared_bytes = min(self._sweeper.queued_chunks * CHUNK_SIZE, disk.size * MAX_SPARED_PERCENT // 100)
+        wanted_bytes = disk.size * percent // 100 + state_bytes + max(self._space.awaited_bytes, default=0)
+        return wanted_bytes - disk.room - spared_bytes
 
     def _share(self) -> float:
         """Returns the fraction of all content that this member should store."""

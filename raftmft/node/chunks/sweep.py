@@ -294,6 +294,11 @@ class Sweeper:
         """Whether deletions wait for a restored cluster to be resumed."""
         return self._state.machine.settings.is_paused
 
+    @property
+    def queued_chunks(self) -> int:
+        """The length of the deletion queue. After a pass, these are the chunks that are still in use."""
+        return self._counts.queue.length
+
     def may_delete(self) -> bool:
         """Returns whether this node stores or has queued any chunks, and the cluster allows deletions."""
         settings = self._state.machine.settings

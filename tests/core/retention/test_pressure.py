@@ -113,3 +113,11 @@ def test_the_period_counts_as_shortened_until_the_purged_trash_would_have_expire
     assert shortened_to_ms() is not None
     world.wait(5)
     assert shortened_to_ms() is None
+
+
+def test_the_period_is_no_longer_shortened_once_the_default_is_lowered_to_what_remains(world):
+    delete(world, "a", 10)
+    world.wait(HOUR)
+    give_way(world, 1)
+    world.ok(c.ConfigSet("trash.default_s", str(HOUR // 2)))
+    assert world.machine.retention.pressure.shortened_to_ms() is None

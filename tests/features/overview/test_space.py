@@ -35,6 +35,14 @@ async def test_files_that_are_deleted_each_night_are_no_growth(tmp_path):
     assert (growth["bytes_per_day"], growth["full"]) == (0, None)
 
 
+async def test_a_growing_default_trash_is_no_growth(tmp_path):
+    history = SpaceHistory(tmp_path / "space")
+    for hour in range(3):
+        usage = SpaceUsage(500 + 1000 * hour, ROOM, True, trash_bytes=1000 * hour)
+        space = await history.record(usage, START_MS + hour * EVERY_MS)
+    assert (space["used_bytes"], space["growth"]["bytes_per_day"]) == (2500, 0)
+
+
 async def test_the_figures_of_a_cluster_with_a_silent_member_are_not_recorded_or_compared(tmp_path):
     await lived(tmp_path / "space", 2, lambda hour: 1000 * hour)
     history = SpaceHistory(tmp_path / "space")
