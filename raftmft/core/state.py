@@ -108,12 +108,11 @@ class State:
 
         Inside a savepoint, running one statement for each of thousands of ids would take several times as long.
         """
-        batches = (ids[at : at + _IDS_AT_ONCE] for at in range(0, len(ids), _IDS_AT_ONCE))
-        return [
-            row
-            for batch in batches
-            for row in self.db.execute(statement.format(ids=",".join("?" * len(batch))), (*values, *batch))
-        ]
+        rows: list[Any] = []
+        for at in range(0, len(ids), _IDS_AT_ONCE):
+            batch = ids[at : at + _IDS_AT_ONCE]
+            rows += self.db.execute(statement.format(ids=",".join("?" * len(batch))), (*values, *batch))
+        return rows
 
     def note_nested(self, command: Command, value: dict[str, Any]) -> None:
         """Records that the current entry has applied another command, with this value, as a part of its own."""

@@ -21,6 +21,7 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Quota
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text
+from raftmft.core.retention.enforcement.minimum_periods import MinimumPeriod, Reason
 from raftmft.core.state import State
 
 ROLLED_BACK = "rolled back: "
@@ -133,7 +134,7 @@ class BlockRollback:
         self._admission.store(version, reverts_to=old.version)
         # Other uploads may have used the old file's space. One file may exceed the quota, but not any number of them.
         if old.size > sent.size and 0 < quota.quota_bytes < quota.used_bytes - sent.size:
-            self._gate.protect(sent.file, sent.parent, sent.name, RESUMABLE_MS)
+            self._gate.protect(sent.file, sent.parent, sent.name, MinimumPeriod(RESUMABLE_MS, Reason.INTERRUPTED))
             self._remove(sent)
             return f"the blocks and the old content are {fate}, because other files exceed the quota"
         self._uploads.overwrites.rolled_back(sent.uid, sent.session, sent.version, sent.file, sent.parent, sent.name)
@@ -142,7 +143,8 @@ class BlockRollback:
     def _trash(self, sent: Sent, quota: Quota) -> None:
         """Keeps the blocks. Trash uses no quota, so they are not protected once it is larger than the quota."""
         is_full = 0 < quota.quota_bytes < self._gate.policies.ensure_over(sent.file).kept_bytes
-        self._gate.protect(sent.file, sent.parent, sent.name, 0 if is_full else RESUMABLE_MS)
+        minimum = MinimumPeriod(0 if is_full else RESUMABLE_MS, Reason.INTERRUPTED)
+        self._gate.protect(sent.file, sent.parent, sent.name, minimum)
 
     def _remove(self, sent: Sent) -> None:
         self._uploads.detach(sent.file, sent.parent, sent.name)

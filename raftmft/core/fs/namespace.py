@@ -35,6 +35,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, path_text, text_of
 from raftmft.core.outcome import NO_SUCH_FILE, Code, Rejection
 from raftmft.core.retention.enforcement.gate import RetentionGate
+from raftmft.core.retention.enforcement.minimum_periods import NO_MINIMUM, MinimumPeriod
 from raftmft.core.retention.enforcement.removed_trees import RemovedTrees
 from raftmft.core.state import Refuse, State
 
@@ -616,14 +617,14 @@ class Namespace:
         *,
         finisher: int = 0,
         restorable: bool = False,
-        protect_ms: int = 0,
+        minimum: MinimumPeriod = NO_MINIMUM,
         is_saved: bool = False,
     ) -> int:
         """Removes a name of a file or link, and returns its size. After its last name is removed, a file remains only
         while it is open.
 
         Raises Protected before anything changes. For `finisher`, see `RetentionGate.check`; for `restorable` and
-        `is_saved`, see `RetentionGate.removed`; for `protect_ms`, see `RetentionGate.protect`.
+        `is_saved`, see `RetentionGate.removed`; for `minimum`, see `RetentionGate.protect`.
         """
         db = self._state.db
         kind, size, nlink, tree = db.execute(
@@ -635,8 +636,8 @@ class Namespace:
         if kind == FILE and nlink <= 1:
             self.gate.removed(inode, parent, name, restorable=restorable, is_saved=is_saved)
             charge(self._state, tree, files=-1, file_bytes=-size)
-        if kind == FILE and protect_ms:
-            self.gate.protect(inode, parent, name, protect_ms)
+        if kind == FILE and minimum.period_ms:
+            self.gate.protect(inode, parent, name, minimum)
         if nlink > 1:
             db.execute("UPDATE inodes SET nlink = nlink - 1, ctime = ? WHERE id = ?", (self._state.now_s, inode))
             return int(size)

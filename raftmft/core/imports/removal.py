@@ -17,6 +17,7 @@ from raftmft.core.imports.handlers import WORDS, Imports
 from raftmft.core.imports.stamps import CLUSTER, Stamp
 from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.minimum_periods import MinimumPeriod, Reason
 from raftmft.core.retention.prediction import predict_protection
 from raftmft.core.retention.restore.handlers import has_partials, is_busy
 from raftmft.core.state import Refuse
@@ -103,7 +104,8 @@ class ImportRemovals:
             return [result, reason]
         size, digest, target = db.execute("SELECT size, digest, target FROM inodes WHERE id = ?", (inode,)).fetchone()
         if kind != DIRECTORY:
-            namespace.unlink(parent, path[-1], inode, protect_ms=RESTORABLE_DAYS * 86_400_000)
+            minimum = MinimumPeriod(RESTORABLE_DAYS * 86_400_000, Reason.IMPORT_REMOVED)
+            namespace.unlink(parent, path[-1], inode, minimum=minimum)
         elif db.execute("SELECT 1 FROM dentries WHERE parent = ? LIMIT 1", (inode,)).fetchone():
             return [KEPT, NOT_EMPTY]
         else:

@@ -38,6 +38,7 @@ from raftmft.core.recalls.queries import (
 from raftmft.core.recalls.unrenamed import UnrenamedUploads
 from raftmft.core.retention.commands import RestorePut
 from raftmft.core.retention.enforcement.gate import HELD, Protected
+from raftmft.core.retention.enforcement.minimum_periods import NO_MINIMUM, MinimumPeriod, Reason
 from raftmft.core.retention.restore.handlers import RestoreHandlers
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.rules.batches.store import BatchStore
@@ -47,7 +48,7 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-RESTORABLE_MS = RESTORABLE_DAYS * 86_400_000
+AFTER_RECALL = MinimumPeriod(RESTORABLE_DAYS * 86_400_000, Reason.RECALLED)
 MAX_REASON_CHARS = 256
 SESSION_ENDED = "an administrator has removed an open file"
 
@@ -197,21 +198,21 @@ class Recalls:
         if namespace.count_names(inode) == 1:
             versions = [one for (one,) in self._rows("SELECT version FROM kept WHERE file = +? AND file > 0", inode)]
         self._exclusions.add_inode(inode, path, is_erased=False)
-        self.unlink(source, protect_ms=RESTORABLE_MS)
+        self.unlink(source, minimum=AFTER_RECALL)
         if self._gate.policies.skips_trash(source.tree, path):
             self._gate.protect_content(
-                source.view.home, path, command.version, content, file.digest, file.mode, file.mtime, RESTORABLE_MS
+                source.view.home, path, command.version, content, file.digest, file.mode, file.mtime, AFTER_RECALL
             )
         self._hide(command, [*versions, *self._same_content(source, content, file.digest)])
 
-    def unlink(self, at: RecallLocation, *, protect_ms: int = 0, is_saved: bool = False) -> None:
+    def unlink(self, at: RecallLocation, *, minimum: MinimumPeriod = NO_MINIMUM, is_saved: bool = False) -> None:
         """Removes a name, so that neither its sender nor an expected file waits for it. See `Namespace.unlink`."""
         namespace = self._namespace
         if namespace.count_names(at.inode) == 1:
             namespace.fresh.blocks.taken(at.inode)
             namespace.fresh.forget(at.inode)
         self._expectations.collection.recalled(at.text)
-        namespace.unlink(at.chain[-2], at.names[-1], at.inode, protect_ms=protect_ms, is_saved=is_saved)
+        namespace.unlink(at.chain[-2], at.names[-1], at.inode, minimum=minimum, is_saved=is_saved)
         namespace.changed(at.chain[-2])
 
     def _same_content(self, at: RecallLocation, content: Manifest, digest: str) -> list[int]:
@@ -231,17 +232,9 @@ class Recalls:
         ]
 
     def _hide(self, command: FileRecall, versions: list[int]) -> None:
-        now = self._gate.policies.clock_ms()
         for version in sorted(set(versions)):
             self._exclusions.add_kept(version, is_erased=False)
-            self._rows(
-                "UPDATE kept SET file = 0, gone_ms = max(gone_ms, ?) WHERE version = ?", now + RESTORABLE_MS, version
-            )
-            self._rows(
-                "INSERT OR REPLACE INTO protected_trash SELECT version, tree, ?, gone_ms FROM kept WHERE version = ?",
-                now,
-                version,
-            )
+            self._gate.minimum_periods.begin([version], AFTER_RECALL)
             self._rows(
                 "INSERT OR IGNORE INTO recalled VALUES (?,?,?)",
                 version,

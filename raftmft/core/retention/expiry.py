@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.audit.kinds import PURGED_VERSION
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import KeptDrop, RetentionCheck, RetentionStep, TrashEvict
+from raftmft.core.retention.enforcement.minimum_periods import AFTER_POLICY_CHANGE
 from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, TreePolicy
 from raftmft.core.retention.prediction import check_kept
 from raftmft.core.retention.trash import TrashStore
@@ -73,10 +73,9 @@ class Expiry:
         now = self._policies.clock_ms()
         excess = _excess(*self._with_pins([policy], now))
         for version in command.versions[:FILES_AT_ONCE]:
-            for path, size, digest in (
+            for (size,) in (
                 self._rows(
-                    "SELECT path, size, digest FROM kept WHERE version = ? AND +tree = ? AND +file = 0 "
-                    "AND gone_ms <= ?",
+                    "SELECT size FROM kept WHERE version = ? AND +tree = ? AND +file = 0 AND gone_ms <= ?",
                     version,
                     policy.tree,
                     now,
@@ -85,7 +84,7 @@ class Expiry:
                 else ()
             ):
                 excess -= size
-                self.purge_one(policy, version, path, size, digest, is_early=True)
+                self._gate.purge(policy, version, is_early=True)
         return {}
 
     def drop(self, command: KeptDrop) -> dict[str, Any]:
@@ -126,7 +125,7 @@ class Expiry:
         if policy.scanned is not None:
             self._scan(policy, now)
         if self._policies.is_level_13:
-            self._end_protection(policy, now)
+            self._gate.minimum_periods.end_due(policy.tree, now, FILES_AT_ONCE)
         if not policy.holds:
             self._purge(policy, now)
         if policy.life_ms:
@@ -168,7 +167,7 @@ class Expiry:
         if gone is not None and not policy.holds:
             times.append(now if _excess(policy) > 0 and not self._policies.is_level_7 else gone + policy.kept_ms(gone))
             if gone <= policy.former_until_ms:
-                times += [row[2] + policy.trash_ms for row in self._after_former_default(policy, 1)]
+                times += [later + policy.trash_ms for _, later in self._after_shortening(policy, 1)]
         if gone is not None and policy.trash_ms and self._policies.is_level_13:
             times += [
                 until
@@ -177,18 +176,6 @@ class Expiry:
                 )
             ]
         return min(times)
-
-    def _end_protection(self, policy: TreePolicy, now: int) -> None:
-        """Turns files whose period has ended (`RetentionGate.protect`) into ordinary trash."""
-        for version, deleted in self._rows(
-            "SELECT version, deleted_ms FROM protected_trash WHERE tree = ? AND until_ms <= ? "
-            "ORDER BY until_ms, version LIMIT ?",
-            policy.tree,
-            now,
-            FILES_AT_ONCE,
-        ):
-            self._rows("UPDATE kept SET gone_ms = ? WHERE version = ?", deleted, version)
-            self._rows("DELETE FROM protected_trash WHERE version = ?", version)
 
     def _scan(self, policy: TreePolicy, now: int) -> None:
         """Updates the ages and versions of the next files for a changed policy.
@@ -220,9 +207,8 @@ class Expiry:
 
     def _purge(self, policy: TreePolicy, now: int) -> None:
         excess = 0 if self._policies.is_level_7 else _excess(policy)
-        for version, path, gone, size, digest in self._rows(
-            "SELECT version, path, gone_ms, size, digest FROM kept WHERE tree = ? AND file = 0 "
-            "ORDER BY gone_ms, version LIMIT ?",
+        for version, gone, size in self._rows(
+            "SELECT version, gone_ms, size FROM kept WHERE tree = ? AND file = 0 ORDER BY gone_ms, version LIMIT ?",
             policy.tree,
             FILES_AT_ONCE,
         ):
@@ -230,38 +216,26 @@ class Expiry:
             if (is_early and excess <= 0) or (policy.former_trash_s and gone > policy.former_until_ms):
                 break
             excess -= size
-            self.purge_one(policy, version, path, size, digest, is_early=is_early)
-        for version, path, gone, size, digest in self._after_former_default(policy, FILES_AT_ONCE):
-            # Protected trash may turn out to be of the former default, once `_end_protection` has reached it.
+            self._gate.purge(policy, version, is_early=is_early)
+        for version, gone in self._after_shortening(policy, FILES_AT_ONCE):
+            # Protected trash may turn out to be of the former period, once its minimum period is ended.
             if now >= gone + policy.trash_ms and not self._rows(
                 "SELECT 1 FROM protected_trash WHERE version = ?", version
             ):
-                self.purge_one(policy, version, path, size, digest, is_early=False)
+                self._gate.purge(policy, version, is_early=False)
 
-    def _after_former_default(self, policy: TreePolicy, most: int) -> list[Any]:
-        """Returns the oldest trash from after the default was shortened. It can be due before older trash."""
+    def _after_shortening(self, policy: TreePolicy, most: int) -> list[Any]:
+        """Returns the oldest trash from after the period was shortened. It can be due before older trash."""
         return (
             self._rows(
-                "SELECT version, path, gone_ms, size, digest FROM kept WHERE tree = ? AND file = 0 AND "
-                "gone_ms > ? ORDER BY gone_ms, version LIMIT ?",
+                "SELECT version, gone_ms FROM kept WHERE tree = ? AND file = 0 AND gone_ms > ? "
+                "ORDER BY gone_ms, version LIMIT ?",
                 policy.tree,
                 policy.former_until_ms,
                 most,
             )
             if policy.former_trash_s
             else []
-        )
-
-    def purge_one(self, policy: TreePolicy, version: int, path: str, size: int, digest: str, *, is_early: bool) -> None:
-        """Deletes one entry of the trash, and audits that."""
-        self._rows("DELETE FROM kept WHERE version = ?", version)
-        self._policies.count_kept(policy.tree, -1, -size)
-        self._audit.record(
-            "retention",
-            path=policy.path + path,
-            size=size,
-            digest=digest,
-            outcome=f"{PURGED_VERSION}{version}{', for room' * is_early}",
         )
 
     def _try_expire(self, policy: TreePolicy, file: int) -> str:
@@ -297,7 +271,12 @@ class Expiry:
                 policy.life_ms,
             )
         )
-        self._namespace.unlink(parent, name, file, restorable=is_restorable)
+        if is_restorable and self._policies.is_level_16:
+            versions = self._rows("SELECT version FROM kept WHERE file = +? AND file > 0 ORDER BY 1", file)
+            self._namespace.unlink(parent, name, file, minimum=AFTER_POLICY_CHANGE)
+            self._gate.minimum_periods.begin([version for (version,) in versions], AFTER_POLICY_CHANGE)
+        else:
+            self._namespace.unlink(parent, name, file, restorable=is_restorable)
         self._namespace.changed(parent)
 
     def _postpone(self, policy: TreePolicy, file: int, since: int, now: int, reason: str) -> None:

@@ -4,10 +4,17 @@ from __future__ import annotations
 
 import sqlite3
 
-from raftmft.core.command import AUTOMATION, SAFE_TRASH
+from raftmft.core.command import AUTOMATION, RELEASE_0_7, SAFE_TRASH
 from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import RetentionSet
-from raftmft.core.retention.enforcement.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, TreePolicy
+from raftmft.core.retention.enforcement.policies import (
+    MAX_GAP_MS,
+    MAX_VERSIONS,
+    OFF,
+    RESTORABLE_MS,
+    Policies,
+    TreePolicy,
+)
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.immutable import immutable
@@ -23,7 +30,6 @@ _TRIMMED = """(SELECT tree, version, size, gone_ms, maker, {author},
     iif(row_number() OVER (PARTITION BY file ORDER BY at DESC, version DESC) > {versions}, 0, file) AS file
     FROM kept WHERE tree = {tree})"""
 """The kept content of a tree, once its surplus versions have become trash."""
-_IS_DUE = "(file = 0 AND gone_ms <= {oldest} AND (gone_ms > {former_until} OR gone_ms <= {former_oldest}))"
 
 
 @immutable
@@ -66,7 +72,7 @@ class Forecast:
                 "as versions will be purged immediately and cannot be restored"
             )
         if self.recent_files:
-            recent = counted(self.recent_files, "recent file")
+            recent = counted(self.recent_files, "file")
             within = duration_text(self.trash_s)
             lines.append(f"{recent} in the trash or kept as versions will be purged within {within}")
         return lines
@@ -93,8 +99,12 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
         is None
     ):
         return Forecast()
-    old = Policies(state, settings).get(row[0]) or TreePolicy(row[0], f"/{name}", _clock_ms(reader, now_ms) - now_ms)
-    new = old.with_terms({term: value for term in OFF if (value := getattr(command, term)) is not None})
+    clock_ms = _clock_ms(reader, now_ms)
+    old = Policies(state, settings).get(row[0]) or TreePolicy(row[0], f"/{name}", 0)
+    if old.terms == OFF and not old.holds:
+        old = old._replace(offset_ms=clock_ms - now_ms)
+    terms = {term: value for term in OFF if (value := getattr(command, term)) is not None}
+    new = old.with_terms(terms, clock_ms if settings.level >= RELEASE_0_7 else None)
     return forecast_of(reader, None, new, now_ms)
 
 
@@ -119,17 +129,20 @@ def forecast_of(reader: sqlite3.Connection, old: TreePolicy | None, new: TreePol
             },
         ).fetchone()
 
-    def purged_by(time_ms: int) -> dict[int, int]:
-        sizes = _purged(reader, new, time_ms, settings.level)
+    def purged_by(policy: TreePolicy, time_ms: int) -> dict[int, int]:
+        sizes = _purged(reader, policy, time_ms, settings.level)
         already = _purged(reader, old, time_ms, settings.level) if old and sizes else {}
         return {version: size for version, size in sizes.items() if version not in already}
 
-    purged = purged_by(clock_ms)
+    # From feature level 16, excess versions and the trash of a longer period have a day's grace.
+    grace_ms = RESTORABLE_MS if settings.level >= RELEASE_0_7 else 0
+    purged = purged_by(new._replace(versions=MAX_VERSIONS) if grace_ms else new, clock_ms)
     keeps_less = old is not None and (new.trash_ms < old.trash_ms or new.versions < old.versions)
-    recent = purged_by(clock_ms + new.trash_ms).keys() - purged.keys() if keeps_less else set()
+    within_ms = max(new.trash_ms, grace_ms)
+    recent = purged_by(new, clock_ms + within_ms).keys() - purged.keys() if keeps_less else set()
     restorable_s = RESTORABLE_MS // 1000 if settings.level >= SAFE_TRASH else 0
     return Forecast(
-        files, size, is_archived, len(purged), sum(purged.values()), restorable_s, len(recent), new.trash_ms // 1000
+        files, size, is_archived, len(purged), sum(purged.values()), restorable_s, len(recent), within_ms // 1000
     )
 
 
@@ -143,11 +156,7 @@ def _purged(reader: sqlite3.Connection, policy: TreePolicy, clock_ms: int, level
     if policy.holds:
         return {}
     kept = _TRIMMED.format(tree=policy.tree, versions=policy.versions, author="author" if level >= SAFE_TRASH else 0)
-    is_due = _IS_DUE.format(
-        oldest=clock_ms - policy.trash_ms,
-        former_until=policy.former_until_ms,
-        former_oldest=clock_ms - 1000 * policy.former_trash_s,
-    )
+    is_due = policy.overdue_at(clock_ms)
     purged = dict(reader.execute(f"SELECT version, size FROM {kept} WHERE {is_due}"))
     if 0 < policy.limit_bytes < policy.kept_bytes - sum(purged.values()):
         remaining = f"(SELECT * FROM {kept} WHERE NOT {is_due})"

@@ -16,7 +16,7 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.names import NAME_RULE, path_text, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.retention import commands as c
-from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF, TreePolicy, period_text
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, NO_TRASH, OFF, TreePolicy, period_text
 from raftmft.core.retention.expiry import Expiry
 from raftmft.core.retention.keepers import Keepers
 from raftmft.core.retention.pressure import TrashPressure
@@ -54,7 +54,7 @@ class Retention:
         self.keepers = Keepers(state, self.policies, audit)
         self.trash_store = TrashStore(state, namespace, browser, partials, uploads, audit)
         self.expiry = expiry = Expiry(state, namespace, self.trash_store, audit)
-        self.pressure = TrashPressure(ClusterSettings(state), self.policies, expiry)
+        self.pressure = TrashPressure(ClusterSettings(state), namespace.gate)
         self.handlers: Handlers = {
             c.RetentionSet: self._set,
             c.RetentionStep: expiry.step,
@@ -91,8 +91,9 @@ class Retention:
             given["archive"] = self._archive(old.path, command.archive)
         elif command.expire_s == 0:
             given["archive"] = ""
-        new = old.with_terms(given)._replace(scanned=0)
-        _check(new)
+        is_level_16 = self.policies.is_level_16
+        new = old.with_terms(given, self.policies.clock_ms() if is_level_16 else None)._replace(scanned=0)
+        _check(new, NO_TRASH if is_level_16 else 0)
         what = (
             f"retention remove {new.path}"
             if new.terms == OFF
@@ -168,7 +169,11 @@ class Retention:
         counted, most = (IS_CONFIGURED, MAX_POLICIES) if is_level_13 else ("1", MAX_POLICIES_BELOW_13)
         if self.policies.count() >= most and self._rows(f"SELECT count(*) FROM policies WHERE {counted}")[0][0] >= most:
             raise Refuse(Code.LIMIT, f"{most} homes and folders have a policy or hold already; remove some")
-        return policy or TreePolicy(tree, path, self.policies.clock_ms() - self._state.stamp_ms)
+        if policy is not None and not self.policies.is_level_16:
+            return policy
+        # A default trash may be years old, and the two clocks may have drifted apart since.
+        offset_ms = self.policies.clock_ms() - self._state.stamp_ms
+        return policy._replace(offset_ms=offset_ms) if policy else TreePolicy(tree, path, offset_ms)
 
     def _whole(self, where: str) -> tuple[str, int]:
         tree, view, names = self._locate(where)
@@ -189,8 +194,9 @@ class Retention:
         return path
 
 
-def _check(policy: TreePolicy) -> None:
-    if not all(0 <= period <= FOREVER_S for period in (policy.expire_s, policy.trash_s, policy.write_once_s)):
+def _check(policy: TreePolicy, least_trash_s: int) -> None:
+    trash_s = 0 if policy.trash_s == least_trash_s else policy.trash_s
+    if not all(0 <= period <= FOREVER_S for period in (policy.expire_s, trash_s, policy.write_once_s)):
         raise Refuse(Code.INVALID, "a period is at most 1000 years")
     if not 0 <= policy.versions <= MAX_VERSIONS or policy.max_kept_bytes < 0:
         raise Refuse(Code.INVALID, f"0 to {MAX_VERSIONS} versions are kept, in 0 bytes or more")

@@ -10,12 +10,13 @@ from __future__ import annotations
 import heapq
 import sqlite3
 from collections.abc import Iterator
-from itertools import chain, islice
+from itertools import chain, islice, starmap
 from typing import Any
 
 from raftmft.core.retention.commands import TrashGiveWay
-from raftmft.core.retention.enforcement.policies import Policies, TreePolicy
-from raftmft.core.retention.expiry import FILES_AT_ONCE, Expiry
+from raftmft.core.retention.enforcement.gate import RetentionGate
+from raftmft.core.retention.enforcement.policies import TreePolicy
+from raftmft.core.retention.expiry import FILES_AT_ONCE
 from raftmft.core.settings import ClusterSettings
 
 MAX_CHOSEN = 2000
@@ -36,24 +37,23 @@ _SURPLUS = f"FROM kept WHERE tree = ? AND is_surplus AND +file = 0 AND gone_ms <
 class TrashPressure:
     """Applies TrashGiveWay, and remembers how much of the period it has cost."""
 
-    def __init__(self, settings: ClusterSettings, policies: Policies, expiry: Expiry) -> None:
+    def __init__(self, settings: ClusterSettings, gate: RetentionGate) -> None:
         self._settings = settings
-        self._policies = policies
-        self._expiry = expiry
+        self._policies = gate.policies
+        self._gate = gate
 
     def give_way(self, command: TrashGiveWay) -> dict[str, Any]:
         """Purges those of the versions that may still give way."""
         rows = self._policies.rows
         now_ms = self._policies.clock_ms()
         for version in () if self._settings.is_paused else command.versions[:FILES_AT_ONCE]:
-            for tree, path, gone_ms, size, digest, is_surplus in rows(
-                "SELECT tree, path, gone_ms, size, digest, is_surplus FROM kept "
-                "WHERE version = ? AND +file = 0 AND gone_ms <= ?",
+            for tree, gone_ms, is_surplus in rows(
+                "SELECT tree, gone_ms, is_surplus FROM kept WHERE version = ? AND +file = 0 AND gone_ms <= ?",
                 version,
                 now_ms,
             ):
                 for policy in _giving_way(rows(f"{_UNLOCKED} AND tree = ?", tree)):
-                    self._expiry.purge_one(policy, version, path, size, digest, is_early=True)
+                    self._gate.purge(policy, version, is_early=True)
                     if not is_surplus:
                         self._record(policy, gone_ms)
         return {}
@@ -105,7 +105,7 @@ def purgeable_bytes(reader: sqlite3.Connection) -> int:
 
 
 def _giving_way(rows: list[Any]) -> list[TreePolicy]:
-    return [policy for policy in map(TreePolicy._make, rows) if policy.has_default_trash]
+    return [policy for policy in starmap(TreePolicy, rows) if policy.has_default_trash]
 
 
 def _oldest(reader: sqlite3.Connection, trees: list[int], selection: str) -> Iterator[tuple[int, int, int]]:

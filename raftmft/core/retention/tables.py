@@ -83,7 +83,7 @@ def is_stale_history(row: str) -> str:
 
 
 _LEVEL_13 = (
-    # Trash that a rule keeps restorable. Its `gone_ms` is `until_ms` until then, and `deleted_ms` afterwards.
+    # See enforcement/minimum_periods.py. An entry's `gone_ms` is `until_ms` until then, and `deleted_ms` afterwards.
     """CREATE TABLE protected_trash (
         version INTEGER PRIMARY KEY, tree INTEGER NOT NULL, deleted_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL)""",
     "CREATE INDEX protected_trash_by_end ON protected_trash (tree, until_ms)",
@@ -120,6 +120,9 @@ _LEVEL_16 = (
     # See enforcement/removed_trees.py.
     "ALTER TABLE kept ADD COLUMN left_with_tree INTEGER NOT NULL DEFAULT 0",
     "CREATE INDEX policies_removed ON policies (path) WHERE instr(path, ':removed:')",
+    "ALTER TABLE protected_trash ADD COLUMN reason TEXT NOT NULL DEFAULT ''",
+    "UPDATE protected_trash SET reason = 'recalled' WHERE version IN (SELECT version FROM recalled)",
+    "ALTER TABLE policies ADD COLUMN former_ends_ms INTEGER",
 )
 
 LAYOUTS = {

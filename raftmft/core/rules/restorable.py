@@ -11,6 +11,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from raftmft.core.retention.enforcement.minimum_periods import MinimumPeriod, Reason
+
 DEFAULT_PERIOD = "7d"
 NO_PERIOD = "off"
 AFTER_DOWNLOAD = "after_download"
@@ -27,3 +29,8 @@ def period_ms(spec: Mapping[str, Any]) -> int:
     match = _PERIOD.fullmatch(text) or _PERIOD.fullmatch(DEFAULT_PERIOD)
     assert match is not None
     return int(match[1]) * _UNIT_MS[match[2]]
+
+
+def if_superseded(spec: Mapping[str, Any]) -> MinimumPeriod:
+    """Returns the minimum period of content that a rule has not delivered. The rule can only extend it."""
+    return MinimumPeriod(max(period_ms(spec), period_ms({})), Reason.SUPERSEDED)

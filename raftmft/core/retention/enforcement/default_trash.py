@@ -97,11 +97,11 @@ class DefaultTrash:
         if new.trash_ms < old.trash_ms and new.scanned is None:
             new = new._replace(scanned=_AFTER_ALL)  # The leader checks a changed policy first. No file needs an update.
         if new.trash_ms < old.trash_ms and old.kept_files:
-            has_former = now_ms < old.former_until_ms + 1000 * old.former_trash_s
             # The trash period of a file that a new policy has expired begins up to RESTORABLE_MS later.
             new = new._replace(
-                former_trash_s=max(old.default_trash_s, old.former_trash_s if has_former else 0),
+                former_trash_s=max(old.default_trash_s, old.former_s_at(now_ms)),
                 former_until_ms=now_ms + (RESTORABLE_MS if old.expire_s else 0),
+                former_ends_ms=None,
             )
         policies.put(new)
         self._history.policy_changed(new)

@@ -21,14 +21,16 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Callable, Sequence
 
-from raftmft.core.audit.kinds import KEPT_VERSION, REFUSED_COMMAND
+from raftmft.core.audit.kinds import KEPT_VERSION, PURGED_VERSION, REFUSED_COMMAND
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command, Path
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.copies import BURST_COPIES, limit_copies
 from raftmft.core.retention.enforcement.history import RetentionHistory
+from raftmft.core.retention.enforcement.minimum_periods import AFTER_POLICY_CHANGE, MinimumPeriod, MinimumPeriods
 from raftmft.core.retention.enforcement.policies import GRACE_MS, RESTORABLE_MS, Policies, TreePolicy
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.core.state import Refuse, State
@@ -42,12 +44,13 @@ MAX_RECORDED = 1000
 _UP = "WITH RECURSIVE up(id) AS ({} UNION SELECT parent FROM up JOIN dentries ON inode = up.id) "
 _LATEST = "ORDER BY at DESC, version DESC"
 _CONTENT = "version, uid, gid, mode, mtime, digest, size, depth, ids"
-_TO_KEEP_AT_LEVEL_5 = f"SELECT 0, {_CONTENT} FROM inodes WHERE id = ?"
+_COPIES = f"(SELECT 1 + count(*) FROM (SELECT 1 FROM kept WHERE tree = i.uid AND path = ?2 LIMIT {BURST_COPIES}))"
+_TO_KEEP_AT_LEVEL_5 = f"SELECT {_COPIES}, 0, {_CONTENT} FROM inodes i WHERE id = ?1"
 _TO_KEEP = (
-    f"SELECT EXISTS (SELECT 1 FROM kept k WHERE k.version = i.version), {_CONTENT}, author FROM inodes i "
-    "LEFT JOIN ages ON file = id WHERE id = ?"
+    f"SELECT {_COPIES}, EXISTS (SELECT 1 FROM kept k WHERE k.version = i.version), {_CONTENT}, author FROM inodes i "
+    "LEFT JOIN ages ON file = id WHERE id = ?1"
 )
-"""Selects whether the file's version is already kept, and the values that a row in `kept` takes from the file."""
+"""Selects the path's copies, whether the file's version is already kept, and what a row in `kept` takes from it."""
 _KEPT = "version, tree, file, path, at, time_ms, gone_ms, maker, mode, mtime, digest, size, depth, ids"
 _KEEP_AT_LEVEL_5 = f"INSERT INTO kept ({_KEPT}) VALUES ({', '.join('?' * 14)})"
 _KEEP = f"INSERT INTO kept ({_KEPT}, author) VALUES ({', '.join('?' * 15)})"
@@ -72,6 +75,7 @@ class RetentionGate:
         self._audit = audit
         self._rows = policies.rows
         self.history = RetentionHistory(state, policies)
+        self.minimum_periods = MinimumPeriods(policies)
         self.on_copy: Callable[..., None] = lambda old, new, is_moved=False: None
         """Is called when a version gets a further number. See `Repeats.inherit` in rules/corrections/."""
 
@@ -148,9 +152,13 @@ class RetentionGate:
             return
         self.check(file, goes_on=goes_on or bool(finisher), discards=not goes_on)
         self.history.changing(file)
-        if policy.trash_ms and not goes_on:
-            self._keep(policy, [(file, path_text(self.path_of(file)))], self.policies.clock_ms())
+        if policy.trash_ms and not goes_on and not self._is_placeholder(policy, file):
+            path = path_text(self.path_of(file))
+            now_ms = self.policies.clock_ms()
+            copies = self._keep(policy, [(file, path)], now_ms, is_routine=True)
             self.trim(policy, file)
+            if copies >= BURST_COPIES:
+                self._limit_copies(policy, path, now_ms)
         self._begin_age(policy, file)
         self.set_author(file, author)
 
@@ -173,23 +181,26 @@ class RetentionGate:
     def removed(self, file: int, parent: int, name: bytes, *, restorable: bool = False, is_saved: bool = False) -> None:
         """Moves a file's content and versions to the trash, after its last name has been removed.
 
-        A `restorable` file is kept even if the policy has no trash. Its trash period, and that of its versions, begins
-        only after RESTORABLE_MS. Content that `is_saved` elsewhere is not kept again.
+        Content that `is_saved` elsewhere is not kept again. Below feature level 16, a `restorable` file is kept even if
+        the policy has no trash. Its trash period, and that of its versions, begins only after RESTORABLE_MS.
         """
         if (policy := self.policies.over(file)) is None:
             return
-        files = [(file, path_text((*self.path_of(parent), name)))]
-        gone_ms = self.policies.clock_ms() + (RESTORABLE_MS if restorable else 0)
-        if (policy.trash_ms or restorable) and not is_saved:
-            self._keep(policy, files, gone_ms)
-        self._leave(files, gone_ms)
+        path = path_text((*self.path_of(parent), name))
+        now_ms = self.policies.clock_ms()
+        gone_ms = now_ms + (RESTORABLE_MS if restorable else 0)
+        is_kept = (policy.trash_ms or restorable) and not is_saved
+        copies = self._keep(policy, [(file, path)], gone_ms, is_routine=True) if is_kept else 0
+        db = self._state.db
+        db.execute(
+            "UPDATE kept SET file = 0, path = ?, gone_ms = ? WHERE file = +? AND file > 0", (path, gone_ms, file)
+        )
+        db.execute("DELETE FROM ages WHERE file = ?", (file,))
+        if copies >= BURST_COPIES:
+            self._limit_copies(policy, path, now_ms)
 
-    def protect(self, file: int, parent: int, name: bytes, period_ms: int) -> None:
-        """Puts the content that a name is losing into the trash, from which nothing purges it for `period_ms`.
-
-        Purging, eviction and `named` all skip trash whose `gone_ms` is in the future. When the period ends, expiry.py
-        resets that to the time of the deletion, so the longer of this period and the policy's applies.
-        """
+    def protect(self, file: int, parent: int, name: bytes, minimum: MinimumPeriod) -> None:
+        """Puts the content that a name is losing into the trash for a minimum period, even if the tree has no trash."""
         policy = self.policies.ensure_over(file)
         now = self.policies.clock_ms()
         path = path_text((*self.path_of(parent), name))
@@ -203,21 +214,24 @@ class RetentionGate:
         )
         if not self._rows(*just_kept):
             self._keep(policy, [(file, path)], now)
-        for (version,) in self._rows(*just_kept):
-            self._rows("UPDATE kept SET file = 0, gone_ms = ? WHERE version = ?", now + period_ms, version)
-            self._rows(
-                "INSERT OR REPLACE INTO protected_trash VALUES (?,?,?,?)", version, policy.tree, now, now + period_ms
-            )
+        self.minimum_periods.begin([version for (version,) in self._rows(*just_kept)], minimum)
 
     def protect_content(
-        self, root: int, path: str, version: int, content: Manifest, digest: str, mode: int, mtime: int, period_ms: int
+        self,
+        root: int,
+        path: str,
+        version: int,
+        content: Manifest,
+        digest: str,
+        mode: int,
+        mtime: int,
+        minimum: MinimumPeriod,
     ) -> int:
         """Like `protect`, for content that may no longer have a file. Returns its version in the trash.
 
         It counts as removed at its `version`, so a restore of the path still prefers later content.
         """
         policy = self.policies.ensure_over(root)
-        now = self.policies.clock_ms()
         if same := self._rows(
             "SELECT version FROM kept WHERE tree = ? AND path = ? AND at = ? AND ids = ? AND +file = 0 ORDER BY 1",
             policy.tree,
@@ -246,12 +260,7 @@ class RetentionGate:
                 content.ids,
             )
             self.policies.count_kept(policy.tree, 1, content.size)
-        self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", now + period_ms, kept)
-        self._rows(
-            "INSERT OR REPLACE INTO protected_trash SELECT version, tree, ?, gone_ms FROM kept WHERE version = ?",
-            now,
-            kept,
-        )
+        self.minimum_periods.begin([kept], minimum)
         return int(kept)
 
     def leaving(self, tree: int, paths: Callable[[], Sequence[tuple[int, str]]]) -> None:
@@ -315,13 +324,24 @@ class RetentionGate:
             )
 
     def trim(self, policy: TreePolicy, file: int) -> None:
-        """Moves the versions that exceed the policy's number to the trash, oldest first."""
-        self._rows(
-            "UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = +? AND file > 0 "
-            f"{_LATEST} LIMIT -1 OFFSET ?)",
-            file,
-            policy.versions,
-        )
+        """Moves the versions that exceed the policy's number to the trash, oldest first.
+
+        While files are being updated for a changed policy, these versions get a day's grace, as the number may be a
+        mistake. The one that an overwrite has just added is ordinary trash.
+        """
+        excess = f"SELECT version, at FROM kept WHERE file = +? AND file > 0 {_LATEST} LIMIT -1 OFFSET ?"
+        if policy.scanned is not None and self.policies.is_level_16:
+            older = [version for version, at in self._rows(excess, file, policy.versions) if at < self._state.index]
+            self.minimum_periods.begin(older, AFTER_POLICY_CHANGE)
+        self._rows(f"UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM ({excess}))", file, policy.versions)
+
+    def purge(self, policy: TreePolicy, version: int, *, is_early: bool) -> None:
+        """Deletes one entry of the trash, and audits that."""
+        ((path, size, digest),) = self._rows("SELECT path, size, digest FROM kept WHERE version = ?", version)
+        self._rows("DELETE FROM kept WHERE version = ?", version)
+        self.policies.count_kept(policy.tree, -1, -size)
+        outcome = f"{PURGED_VERSION}{version}, for room" if is_early else f"{PURGED_VERSION}{version}"
+        self._audit.record("retention", path=policy.path + path, size=size, digest=digest, outcome=outcome)
 
     def path_of(self, inode: int) -> Path:
         """Returns the inode's path in its tree, using its first name. The beginning of a path that exceeds
@@ -337,35 +357,62 @@ class RetentionGate:
             size += len(name) + 1
         return tuple(reversed(names))
 
-    def _keep(self, policy: TreePolicy, files: Sequence[tuple[int, str]], gone_ms: int) -> None:
+    def _is_placeholder(self, policy: TreePolicy, file: int) -> bool:
+        """Many clients create an empty file before they write it, which a default trash need not keep."""
+        return (
+            self.policies.is_level_16
+            and policy.has_default_trash
+            and not policy.versions
+            and bool(self._rows("SELECT 1 FROM inodes WHERE id = ? AND size = 0", file))
+        )
+
+    def _limit_copies(self, policy: TreePolicy, path: str, now_ms: int) -> None:
+        if not (self.policies.is_level_16 and policy.has_default_trash):
+            return
+        version = limit_copies(self.policies, policy.tree, path, now_ms)
+        if version and not policy.holds and not self.history.pinned([policy.tree], now_ms):
+            self.purge(policy, version, is_early=True)
+
+    def _keep(
+        self, policy: TreePolicy, files: Sequence[tuple[int, str]], gone_ms: int, *, is_routine: bool = False
+    ) -> int:
+        """Adds the files' content to `kept`. Returns the last path's number of copies, or a part of a large number.
+
+        A deletion or overwrite `is_routine`. Its own audit record is enough for a default trash, from level 16.
+        """
         state = self._state
+        is_level_16 = self.policies.is_level_16
+        is_level_7 = is_level_16 or self.policies.is_level_7
         rows = []
         records = []
-        query = _TO_KEEP if self.policies.is_level_7 else _TO_KEEP_AT_LEVEL_5
-        synthetic = 0
+        synthetic = copies = total = 0
         for file, path in files:
             if self.policies.skips_trash(policy.tree, path):
                 continue
-            is_taken, version, tree, *content = state.db.execute(query, (file,)).fetchone()
+            found = state.db.execute(_TO_KEEP if is_level_7 else _TO_KEEP_AT_LEVEL_5, (file, path)).fetchone()
+            copies, is_taken, version, tree, *content = found
+            digest, size = content[3:5]
             if is_taken:
                 last = synthetic or state.db.execute("SELECT max(version) FROM kept").fetchone()[0]
                 synthetic = max(last + 1, FIRST_SYNTHETIC_VERSION)
                 self.on_copy(version, synthetic)
                 version = synthetic
             rows.append((version, tree, file, path, state.index, state.now_ms, gone_ms, *content))
-            digest, size = content[3:5]
             records.append((path, size, digest, f"{KEPT_VERSION}{version}"))
+            total += size
         if not rows:
-            return
-        older = _KEEP if self.policies.is_level_7 else _KEEP_AT_LEVEL_5
-        state.db.executemany(_KEEP_WITH_INODE if self.policies.is_level_16 else older, rows)
-        total = sum(size for _, size, _, _ in records)
+            return 0
+        older = _KEEP if is_level_7 else _KEEP_AT_LEVEL_5
+        state.db.executemany(_KEEP_WITH_INODE if is_level_16 else older, rows)
         self.policies.count_kept(policy.tree, len(rows), total)
+        if is_routine and is_level_16 and not policy.trash_s and not policy.versions:
+            return int(copies)
         if len(records) > MAX_RECORDED:
             directory = posixpath.dirname(posixpath.commonprefix([path for _, path in files]))
             records = [(directory, total, None, f"kept {len(rows)} files")]
         for path, size, digest, outcome in records:
             self._audit.record("retention", path=policy.path + path, size=size, digest=digest, outcome=outcome)
+        return int(copies)
 
     def _leave(self, files: Sequence[tuple[int, str | None]], gone_ms: int) -> None:
         state = self._state

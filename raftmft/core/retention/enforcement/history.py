@@ -51,7 +51,7 @@ class RetentionHistory:
     # --- changes of files, before they are made ------------------------------------------------------------------
     def naming(self, parent: int, name: bytes, before: int) -> None:
         """Records that a directory entry is about to change. `before` is its inode, or 0 if the name is free."""
-        if tree := self._recorded(self._policies.over(parent)):
+        if tree := self._tree_of(parent):
             self._rows(
                 "INSERT OR IGNORE INTO past_names VALUES (?,?,?,?,?)", tree, parent, name, self._state.now_ms, before
             )
@@ -68,7 +68,7 @@ class RetentionHistory:
 
     def changing(self, inode: int) -> None:
         """Records that the content, mode or mtime of an inode is about to change."""
-        if tree := self._recorded(self._policies.over(inode)):
+        if tree := self._tree_of(inode):
             self._record_inodes(tree, [inode])
 
     def crossing(self, inodes: Sequence[int], source: int, target: int) -> None:
@@ -89,6 +89,13 @@ class RetentionHistory:
                 )
         if self._recorded(self._policies.get(source)):
             self._record_inodes(source, inodes)
+
+    def _tree_of(self, inode: int) -> int:
+        """Returns the tree that contains an inode if it has a history, and otherwise 0."""
+        if not self._state.cache.may_have_rows["policies"]:
+            return 0
+        row = self._state.db.execute("SELECT uid FROM inodes WHERE id = ?", (inode,)).fetchone()
+        return row[0] if row and self._policies.for_files(row[0]).has_history else 0
 
     def _recorded(self, policy: TreePolicy | None) -> int:
         """Returns the policy's tree if it has a history, and otherwise 0."""

@@ -51,7 +51,8 @@ class TreePolicy(NamedTuple):
     version above `scanned` have not been updated for the latest policy change yet; None means that all files have.
 
     `default_trash_s` applies while `trash_s` is 0 (default_trash.py). Trash from up to `former_until_ms`, when the
-    default was shortened, is kept for at least `former_trash_s`.
+    period was shortened, is kept for at least `former_trash_s`. If that was the tree's own period, this grace lasts
+    only until `former_ends_ms`.
     """
 
     tree: int
@@ -71,6 +72,7 @@ class TreePolicy(NamedTuple):
     former_trash_s: int = 0
     former_until_ms: int = -1
     default_max_bytes: int = 0
+    former_ends_ms: int | None = None
 
     @property
     def terms(self) -> dict[str, Any]:
@@ -92,12 +94,13 @@ class TreePolicy(NamedTuple):
         """How long trash is kept. If the policy keeps versions, this is at least GRACE_MS, so that the versions survive
         when a client removes a file before it uploads the replacement.
         """
-        return max(1000 * self.trash_period_s, GRACE_MS if self.versions else 0)
+        period_ms = 1000 * self.trash_period_s
+        return max(period_ms, GRACE_MS) if self.versions else period_ms
 
     @property
     def trash_period_s(self) -> int:
         """The tree's own trash period, or else its default."""
-        return max(0, self.trash_s or self.default_trash_s)
+        return 0 if self.trash_s == NO_TRASH else self.trash_s or self.default_trash_s
 
     @property
     def has_default_trash(self) -> bool:
@@ -111,12 +114,36 @@ class TreePolicy(NamedTuple):
 
     def kept_ms(self, gone_ms: int) -> int:
         """Returns how long the trash with this `gone_ms` is kept."""
-        return max(self.trash_ms, 1000 * self.former_trash_s if gone_ms <= self.former_until_ms else 0)
+        former_ms = 1000 * self.former_trash_s if gone_ms <= self.former_until_ms else 0
+        if self.former_ends_ms is not None:
+            former_ms = min(former_ms, self.former_ends_ms - gone_ms)
+        return max(self.trash_ms, former_ms)
 
-    def with_terms(self, terms: dict[str, Any]) -> TreePolicy:
-        """Returns the policy with these settings. An explicit trash period also applies to a former default's trash."""
-        policy = self._replace(former_trash_s=0, former_until_ms=-1) if "trash_s" in terms else self
-        return policy._replace(**terms)
+    def former_s_at(self, now_ms: int) -> int:
+        """Returns the former trash period, or 0 if it no longer keeps anything."""
+        has_ended = self.former_ends_ms is not None and self.former_ends_ms <= now_ms
+        return 0 if has_ended or self.former_until_ms + 1000 * self.former_trash_s <= now_ms else self.former_trash_s
+
+    def overdue_at(self, now_ms: int) -> str:
+        """Returns an SQL condition that is true for the trash whose `kept_ms` has passed."""
+        is_past_former = f"gone_ms > {self.former_until_ms} OR gone_ms <= {now_ms - 1000 * self.former_s_at(now_ms)}"
+        return f"(file = 0 AND gone_ms <= {now_ms - self.trash_ms} AND ({is_past_former}))"
+
+    def with_terms(self, terms: dict[str, Any], now_ms: int | None) -> TreePolicy:
+        """Returns the policy with these settings. An explicit trash period also applies to a former default's trash.
+
+        Existing trash keeps a longer period for RESTORABLE_MS from `now_ms`, which is None below feature level 16.
+        """
+        new = self._replace(**terms)
+        is_shorter = new.trash_ms < self.trash_ms
+        if now_ms is None or not self.kept_files:
+            return new._replace(former_trash_s=0, former_until_ms=-1) if "trash_s" in terms else new
+        if is_shorter:
+            former_s = max(self.trash_ms // 1000, self.former_s_at(now_ms))
+            return new._replace(former_trash_s=former_s, former_until_ms=now_ms, former_ends_ms=now_ms + RESTORABLE_MS)
+        if "trash_s" in terms and self.former_trash_s and self.former_ends_ms is None:
+            return new._replace(former_ends_ms=now_ms + RESTORABLE_MS)
+        return new
 
 
 class FilePolicy(NamedTuple):
@@ -252,7 +279,10 @@ class Policies:
 
     def put(self, policy: TreePolicy) -> None:
         """Stores a policy, replacing the previous one of its tree."""
-        row = policy if self._settings.level >= RELEASE_0_5 else policy[: TreePolicy._fields.index("default_trash_s")]
+        row: tuple[Any, ...] = policy
+        for level, first_field in ((RELEASE_0_7, "former_ends_ms"), (RELEASE_0_5, "default_trash_s")):
+            if self._settings.level < level:
+                row = policy[: TreePolicy._fields.index(first_field)]
         self.rows(f"INSERT OR REPLACE INTO policies VALUES ({','.join('?' * len(row))})", *row)
 
     def remove(self, tree: int) -> None:
@@ -282,8 +312,8 @@ class Policies:
 
 def period_text(seconds: int, minutes: str = "min") -> str:
     """Formats a period as administrators type it, such as "30d", "forever" or "off". Stored texts use "m"."""
-    if seconds in (0, FOREVER_S):
-        return "forever" if seconds else "off"
+    if seconds in (NO_TRASH, 0, FOREVER_S):
+        return "forever" if seconds == FOREVER_S else "off"
     return next(
         f"{seconds // unit}{word}"
         for unit, word in ((86_400, "d"), (3600, "h"), (60, minutes), (1, "s"))

@@ -28,6 +28,7 @@ from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.minimum_periods import NO_MINIMUM, MinimumPeriod, Reason
 from raftmft.core.rules import file_lists, retries
 from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt, EventResult
 from raftmft.core.rules.actions.intermediates import INTERMEDIATE, Intermediates
@@ -312,8 +313,8 @@ class FileActions:
         self._events.set_file(file._replace(facts=facts), step)
 
     def _clear(self, event: Event, command: EventAction, parent: int, name: bytes) -> None:
-        kept_ms = self._skips.make_way(event, command.target) if command.exists == OVERWRITE else 0
-        self._targets.clear(parent, name, command.exists, max(self._protect_ms(event), kept_ms))
+        superseded = self._skips.make_way(event, command.target) if command.exists == OVERWRITE else NO_MINIMUM
+        self._targets.clear(parent, name, command.exists, max(self._minimum(event), superseded))
 
     def _delete(self, event: Event) -> None:
         if (source := self._source(event)) is not None:
@@ -321,8 +322,8 @@ class FileActions:
             self._detach(event, *source)
             spec = self._registry.spec_of(event.version)
             may_be_replaced = self._deliveries.knows_sources and sources.pushes_series(spec)
-            protect_ms = period_ms(spec) if may_be_replaced else self._protect_ms(event)
-            self._namespace.unlink(*source, event.file, protect_ms=protect_ms)
+            minimum = MinimumPeriod(period_ms(spec), Reason.SUPERSEDED) if may_be_replaced else self._minimum(event)
+            self._namespace.unlink(*source, event.file, minimum=minimum)
             self._hide_trash(event)
             self._namespace.changed(source[0])
             self._fire("delete", facts)
@@ -334,7 +335,7 @@ class FileActions:
             return self._reuse(copy, command, self._targets.text(parent, there[0]), there[1])
         is_intermediate = command.exists == INTERMEDIATE and self.intermediates.is_on
         if is_intermediate:
-            self.intermediates.clear(event, command.target, parent, name, self._protect_ms(event))
+            self.intermediates.clear(event, command.target, parent, name, self._minimum(event))
             command = replace(command, exists=WAIT)
         command = self._without_waiting(event, command)
         version = Version(
@@ -439,9 +440,11 @@ class FileActions:
             event.facts["event"] == DOWNLOAD or AFTER_DOWNLOAD in event.facts
         )
 
-    def _protect_ms(self, event: Event) -> int:
+    def _minimum(self, event: Event) -> MinimumPeriod:
         """Returns how long a file that this event deletes or replaces must stay restorable."""
-        return period_ms(self._registry.spec_of(event.version)) if self._follows_download(event) else 0
+        if not self._follows_download(event):
+            return NO_MINIMUM
+        return MinimumPeriod(period_ms(self._registry.spec_of(event.version)), Reason.DOWNLOADED)
 
     def _source(self, event: Event) -> tuple[int, bytes] | None:
         if not self._namespace.is_current(event.file, event.file_version):

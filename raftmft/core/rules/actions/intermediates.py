@@ -18,10 +18,11 @@ from typing import NamedTuple
 from raftmft.core.command import RELEASE_0_6
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.uploads import Uploads
+from raftmft.core.retention.enforcement.minimum_periods import MinimumPeriod
 from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.events import DONE, Event, Events
 from raftmft.core.rules.registry import RuleRegistry
-from raftmft.core.rules.restorable import period_ms
+from raftmft.core.rules.restorable import if_superseded
 from raftmft.core.state import State
 
 INTERMEDIATE = "intermediate"
@@ -95,13 +96,13 @@ class Intermediates:
         return earlier if actions_then == actions_now else None
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def clear(self, event: Event, location: str, parent: int, name: bytes, protect_ms: int) -> None:
+    def clear(self, event: Event, location: str, parent: int, name: bytes, minimum: MinimumPeriod) -> None:
         """Removes the `leftover` at a location, if there is one. Raises Protected if retention forbids that."""
         if (leftover := self.leftover(event, location)) is None:
             return
         if not leftover.is_delivered:
-            protect_ms = max(protect_ms, period_ms({}))
-        self._namespace.unlink(parent, name, leftover.file, protect_ms=protect_ms)
+            minimum = max(minimum, if_superseded({}))
+        self._namespace.unlink(parent, name, leftover.file, minimum=minimum)
 
     def add(self, event: Event, parent: int, name: bytes, file: int) -> None:
         """Records that the event has written an intermediate result."""

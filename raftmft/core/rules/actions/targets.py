@@ -12,6 +12,7 @@ from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.identity.access.views import View
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, check_path, path_text
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.minimum_periods import MinimumPeriod
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -80,9 +81,9 @@ class Targets:
             taken, free = (taken, middle) if self._is_free(parent, _numbered(name, middle)) else (middle, free)
         return _numbered(name, free)
 
-    def clear(self, parent: int, name: bytes, exists: str, protect_ms: int) -> None:
+    def clear(self, parent: int, name: bytes, exists: str, minimum: MinimumPeriod) -> None:
         """Removes an existing file at the name if `exists` is OVERWRITE. If the name remains taken, it raises
-        Refuse(INVALID) for FAIL, and otherwise Refuse(EXISTS). The removed file stays restorable for `protect_ms`.
+        Refuse(INVALID) for FAIL, and otherwise Refuse(EXISTS). The removed file stays restorable for `minimum`.
         """
         if (found := self._namespace.lookup(parent, name)) is None:
             return
@@ -93,7 +94,7 @@ class Targets:
                 else "overwrite=yes replaces a file"
             )
             raise Refuse(Code.INVALID if exists == FAIL else Code.EXISTS, f"{self.text(parent, name)} exists; {hint}")
-        self._namespace.unlink(parent, name, found[0], protect_ms=protect_ms)
+        self._namespace.unlink(parent, name, found[0], minimum=minimum)
 
     def add_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
         """Gives an inode a free name. Raises Refuse if an upload or a pending file has reserved it."""

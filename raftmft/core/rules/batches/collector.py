@@ -27,7 +27,7 @@ from raftmft.core.rules.events import DONE, HELD_MS, Event, Events
 from raftmft.core.rules.file_lists import MARKER
 from raftmft.core.rules.missing import BEGUN, NOT_ACCEPTED, REFUSED, MissingFiles
 from raftmft.core.rules.registry import SIZES, Facts, RuleRegistry, StoredRule, beside, is_marker, without
-from raftmft.core.rules.restorable import period_ms
+from raftmft.core.rules.restorable import if_superseded
 from raftmft.core.rules.store import is_batched
 from raftmft.core.rules.uploads import UPLOAD, UploadEvents
 from raftmft.core.state import State
@@ -289,7 +289,7 @@ class Collector:
             old.facts["digest"],
             FILE_MODE,
             old.facts["time"] // 1000,
-            max(period_ms(self._registry.all[batch.rule].spec), period_ms({})),
+            if_superseded(self._registry.all[batch.rule].spec),
         )
         return f"; the trash has it as version {version}"
 

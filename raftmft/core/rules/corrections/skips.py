@@ -12,6 +12,7 @@ from raftmft.core.audit.kinds import SKIPPED, ActionResult
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import FILE_MODE, Namespace
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.minimum_periods import NO_MINIMUM, MinimumPeriod
 from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.corrections import sources
 from raftmft.core.rules.corrections.commands import EventSkip
@@ -20,7 +21,7 @@ from raftmft.core.rules.detached import REQUEST, is_resent
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.file_lists import MARKER
 from raftmft.core.rules.registry import RuleRegistry, arrival_of
-from raftmft.core.rules.restorable import period_ms
+from raftmft.core.rules.restorable import if_superseded
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
 
@@ -97,7 +98,7 @@ class Skips:
         if current and current.version not in (file.file_version, self._source(file).file_version):
             records.append(current)
         newer = self.newer(file, place, records)
-        if not newer and self.doubt_ms(file, location) and self.predates_records(file):
+        if not newer and self._may_be_newer(file, location) and self.predates_records(file):
             raise Refuse(Code.INVALID, f"{TOO_OLD}; drop the event, or remove {clipped(location)} and retry it")
         return newer
 
@@ -126,11 +127,12 @@ class Skips:
             ).fetchone()
         )
 
-    def doubt_ms(self, file: Event, location: str) -> int:
-        """Returns how long to keep the file at a location if it might be the newer one, and otherwise 0."""
+    def _may_be_newer(self, file: Event, location: str) -> bool:
+        """Returns whether the file at a location might be newer than this one."""
         current = self.deliveries.current(location) if self.deliveries.is_on else None
-        is_doubt = current and not current.arrival and current.version > max(arrival_of(file.facts), file.file_version)
-        return self._period_ms(file) if is_doubt else 0
+        if current is None or current.arrival:
+            return False
+        return current.version > max(arrival_of(file.facts), file.file_version)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def skip(self, file: Event, result: int, newer: DeliveryRecord, name: str) -> ActionResult | None:
@@ -155,17 +157,16 @@ class Skips:
         )
         return ActionResult(SKIPPED, f"{reason}; {kept}")
 
-    def make_way(self, file: Event, location: str) -> int:
+    def make_way(self, file: Event, location: str) -> MinimumPeriod:
         """Returns how long the file at a location must stay restorable if this one replaces it. Raises Refuse."""
         if not self.deliveries.is_on or (current := self.deliveries.current(location)) is None:
-            return 0
+            return NO_MINIMUM
         if obstacle := self.rival(file, current.place, [current]):
             error, is_final = obstacle
             raise Refuse(Code.INVALID if is_final else Code.EXISTS, f"{clipped(location)}: {error}")
         own = self.deliveries.record_of(file, current.place)
-        if sources.is_other_file(self._registry.spec_of(file.version), own, current):
-            return self._period_ms(file)
-        return self.doubt_ms(file, location)
+        is_other_file = sources.is_other_file(self._registry.spec_of(file.version), own, current)
+        return self._minimum(file) if is_other_file or self._may_be_newer(file, location) else NO_MINIMUM
 
     def note_arrival(self, file: Event) -> None:
         """Calls `Deliveries.note_arrival` for the source of a file."""
@@ -210,11 +211,11 @@ class Skips:
             facts["digest"],
             FILE_MODE,
             facts["time"] // 1000,
-            self._period_ms(source),
+            self._minimum(source),
         )
 
-    def _period_ms(self, event: Event) -> int:
-        return max(period_ms(self._registry.spec_of(event.version)), period_ms({}))
+    def _minimum(self, event: Event) -> MinimumPeriod:
+        return if_superseded(self._registry.spec_of(event.version))
 
     def _skip_notification(self, command: EventSkip) -> dict[str, Any]:
         event = self._events.in_turn(command.event, command.turn)
