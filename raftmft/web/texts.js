@@ -36,7 +36,8 @@ const LINK = {
 const PERIOD = "Examples: 30d, 6mo, 7y. Enter 0s to turn it off.";
 const POLICY = { hints: {
   path: "/:FOLDER for a shared folder, or /USER for a home directory.",
-  archive: "A shared folder, written as /:FOLDER.", expire_s: PERIOD, trash_s: PERIOD, write_once_s: PERIOD } };
+  archive: "A shared folder, written as /:FOLDER.", expire_s: PERIOD, write_once_s: PERIOD,
+  trash_s: "A period like 30d, off for no trash, or default." } };
 const RATE = "Bytes per second. Example: 10MiB. Enter 0 for no limit.";
 
 const COMMON = {

@@ -331,7 +331,7 @@ def value_text(field: str, value: Any) -> str:
     if value and field.endswith(("_bytes", "_rate")):
         return size_text(value) + "/s" * field.endswith("_rate")
     if field == "trash_s":
-        return duration_text(value) if value else "off"
+        return duration_text(value) if value > 0 else "off"
     return told(field, value)
 
 

@@ -11,7 +11,7 @@ from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration, ParsedType, Size, as_text
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, say, size_text
-from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, NO_TRASH, period_text
 from raftmft.text.amounts import unambiguous
 from raftmft.text.display import counted
 
@@ -28,6 +28,16 @@ class RetentionPeriod(ParsedType):
         """Returns the period in seconds."""
         words = {"off": 0, "forever": FOREVER_S}
         return words[text] if text in words else Duration(FOREVER_S // 86_400, 0).read(unambiguous(text))
+
+
+class OwnTrashPeriod(ParsedType):
+    """The `trash_s` of a policy."""
+
+    name = "period"
+
+    def read(self, text: str) -> int:
+        """Returns 0 for "default", NO_TRASH for "off", and otherwise the period in seconds."""
+        return 0 if text == "default" else RetentionPeriod().read(text) or NO_TRASH
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft retention set /:inbox --delete-after 90d --trash 14d")
@@ -54,7 +64,10 @@ def retention() -> None:
     "--versions", type=click.IntRange(0, MAX_VERSIONS), help="Number of earlier versions to keep of each file."
 )
 @click.option(
-    "--trash", "trash_s", type=RetentionPeriod(), help="Keep deleted and replaced files in the trash for this long."
+    "--trash",
+    "trash_s",
+    type=OwnTrashPeriod(),
+    help="How long deleted and replaced files are kept, or 'off', or 'default'.",
 )
 @click.option(
     "--max-kept",
@@ -87,8 +100,7 @@ def set_policy(
     Months count as the longest run of that many calendar months, and years as 365.25 days, rounded up. Renames and
     clients' timestamps do not affect a file's age.
 
-    Existing files that a new or shortened policy deletes in its first day are kept for 24 hours, before any trash
-    period starts. Meanwhile, they do not count toward --max-kept, and removing their folder requires --force.
+    What a shorter period or fewer versions would delete stays restorable for 24 hours.
     """
     if bool(archive_after) != bool(to) or None not in (delete_after, archive_after):
         raise click.UsageError("give either --delete-after, or --archive-after with --to.")

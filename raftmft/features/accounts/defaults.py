@@ -118,8 +118,7 @@ def _add_trash(view: ConfigView, impact: Impact, group: str, before_s: int, afte
         impact.lines.append(
             f"Each trash is purged early above {size_text(limit_bytes)}."
             if limit_bytes
-            else "It has no size limit, so one user can fill the disks. To prevent that, run raftmft config "
-            f"set {TRASH_LIMIT_KEY} SIZE."
+            else "When space runs short, the oldest trash is purged early."
         )
     if after_s < before_s:
         impact.warnings.append(
@@ -138,7 +137,7 @@ def _add_trash(view: ConfigView, impact: Impact, group: str, before_s: int, afte
     if expiring:
         impact.warnings.append(
             f"Files that expire in {some_of(expiring)} are also kept for that period. To avoid "
-            "that, run raftmft retention set PATH --trash 1s."
+            "that, run raftmft retention set PATH --trash off."
         )
 
 

@@ -17,7 +17,7 @@ from raftmft.core.retention.expiry import no_version
 from raftmft.core.retention.trash import ORDERS
 from raftmft.core.state import Refuse
 from raftmft.features.retention.impact import hold_release, review_of_release
-from raftmft.features.retention.model import RetentionPolicy
+from raftmft.features.retention.model import RetentionPolicy, at_level
 from raftmft.features.retention.reuse import checked_restore
 from raftmft.node.api.fields import Field, fields_of, limit_field, sort_fields
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
@@ -254,7 +254,8 @@ class RetentionApi:
     async def _set(self, call: Call) -> Any:
         if not call.body.keys() & OFF.keys():
             raise BadRequest("nothing to set; give at least one period or number")
-        return await self._change(call, c.RetentionSet(**call.body, actor=call.actor))
+        terms = at_level(call.body, self._machine.settings.level)
+        return await self._change(call, c.RetentionSet(**terms, actor=call.actor))
 
     async def _remove(self, call: Call) -> Any:
         return await self._change(call, c.RetentionSet(**call.query, **OFF, actor=call.actor))

@@ -6,9 +6,9 @@ from typing import Any
 
 from raftmft.core.identity.access.fields import FOLDER, SECTIONS, USER, Fields, told
 from raftmft.core.retention.commands import RetentionSet
-from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF, period_text
+from raftmft.core.retention.enforcement.policies import FOREVER_S, NO_TRASH, OFF, period_text
 from raftmft.core.retention.forecast import forecast
-from raftmft.features.retention.model import RetentionPolicy, tree_of
+from raftmft.features.retention.model import RetentionPolicy, at_level, tree_of
 from raftmft.node.config.plan import ConfigPlan, Phase, about, differences
 from raftmft.node.config.sections import Export, without_defaults
 from raftmft.text.amounts import duration_text
@@ -23,7 +23,8 @@ def read(plan: ConfigPlan) -> dict[str, Fields]:
     policies = {}
     for path, given in plan.entries("retention", KIND, stored, tree_of).items():
         with about(KIND, path):
-            terms = policies[path] = stored[path].terms if given is None else RetentionPolicy.complete(given)
+            terms = stored[path].terms if given is None else RetentionPolicy.complete(given)
+            terms = policies[path] = at_level(terms, plan.stored.catalog.level)
             if terms["archive"]:
                 terms["archive"] = tree_of(terms["archive"])
     return policies
@@ -84,6 +85,8 @@ def _archives_after(plan: ConfigPlan, path: str, policies: dict[str, Fields]) ->
 
 
 def _text(term: str, value: Any) -> str:
+    if term == "trash_s" and value <= 0:
+        return "off" if value == NO_TRASH else "default"
     if value and term.endswith("_s"):
         return "forever" if value == FOREVER_S else duration_text(value)
     return told(term, value)
@@ -91,4 +94,7 @@ def _text(term: str, value: Any) -> str:
 
 def export_policies(export: Export) -> Fields:
     """Returns the section."""
-    return {path: without_defaults(policy.terms, OFF) for path, policy in export.stored.policies.items()}
+    return {
+        path: without_defaults(policy.terms, OFF) | ({"trash_s": "off"} if policy.trash_s == NO_TRASH else {})
+        for path, policy in export.stored.policies.items()
+    }

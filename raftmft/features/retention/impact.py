@@ -7,7 +7,7 @@ from raftmft.core.as2.messages import MessageStore
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
-from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, TreePolicy
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, NO_TRASH, TreePolicy
 from raftmft.core.retention.forecast import forecast, forecast_of
 from raftmft.core.state import Refuse
 from raftmft.features.audit import impact as history
@@ -147,16 +147,11 @@ def _purged(view: ConfigView, policy: TreePolicy, clock_ms: int) -> Amount:
     """The trash that is overdue, and the oldest trash beyond the policy's size limit."""
     excess = policy.kept_bytes - policy.limit_bytes if policy.limit_bytes else 0
     return view.total(
-        "(SELECT size, gone_ms, sum(size) OVER (ORDER BY gone_ms, version) - size AS older FROM kept "
-        "WHERE tree = ? AND file = 0 AND gone_ms <= ?) WHERE older < ? OR gone_ms <= ? - "
-        "max(?, (gone_ms <= ?) * ?)",
+        "(SELECT size, file, gone_ms, sum(size) OVER (ORDER BY gone_ms, version) - size AS older FROM kept "
+        f"WHERE tree = ? AND file = 0 AND gone_ms <= ?) WHERE older < ? OR {policy.overdue_at(clock_ms)}",
         policy.tree,
         clock_ms,
         excess,
-        clock_ms,
-        policy.trash_ms,
-        policy.former_until_ms,
-        1000 * policy.former_trash_s,
         size="size",
     )
 
@@ -170,7 +165,9 @@ def _terms_in_words(command: RetentionSet) -> list[str]:
             else (f"are moved to {command.archive}" if command.archive else "are deleted")
         )
         lines.append(f"Files {fate} {duration_text(command.expire_s)} after they were published.")
-    if command.trash_s:
+    if command.trash_s == NO_TRASH:
+        lines.append("Deleted and replaced files go to no trash.")
+    elif command.trash_s:
         lines.append(f"Deleted and replaced files stay in the trash {_for(command.trash_s)}.")
     if command.versions:
         lines.append(f"Each file keeps {counted(command.versions, 'former version')}.")

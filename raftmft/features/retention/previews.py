@@ -9,6 +9,7 @@ from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.features.retention import impact
 from raftmft.features.retention.api import POLICY_TERMS, TREE
+from raftmft.features.retention.model import at_level
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, OPERATOR, ApiOperation, Call
 from raftmft.node.api.previews import Previews, name_field
@@ -37,7 +38,7 @@ class RetentionPreviews(Previews):
 
     async def _retention_set(self, terms: dict[str, Any], call: Call) -> Impact:
         await self._epoch.barrier(timed=True)
-        command = RetentionSet(**terms, **call.query, actor=call.actor)
+        command = RetentionSet(**terms, **at_level(call.query, self._machine.settings.level), actor=call.actor)
         for where in filter(None, (command.path, command.archive)):
             tree, _, names = self._machine.browser.locate(where)
             if names:

@@ -24,7 +24,7 @@ from raftmft.node.config.common.model import MAX_TEXT, MAX_TEXTS, MAX_WHOLE, Fie
 from raftmft.node.runtime.errors import BadRequest
 from raftmft.text.display import clipped
 
-_LITERALS = {"whole": re.compile("[0-9]{1,19}"), "flag": re.compile("true|false")}
+_LITERALS = {"whole": re.compile("-?[0-9]{1,19}"), "flag": re.compile("true|false")}
 """The spellings of integers and booleans in a query or path."""
 
 

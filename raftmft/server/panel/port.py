@@ -16,6 +16,7 @@ from raftmft.node.api.guard import Guard
 from raftmft.node.api.operations import ANYBODY, MANAGER, ApiOperation, Call, Caller, build
 from raftmft.node.api.tokens import Tokens
 from raftmft.node.auth.sign_in_attempts import SignInAttempts
+from raftmft.node.config.common.spelling import period_of, trash_of
 from raftmft.node.egress.proxies import optional_proxy
 from raftmft.node.members.faults import Faults
 from raftmft.server.admin.app import admin_api
@@ -33,7 +34,7 @@ from raftmft.server.panel.search import Search
 from raftmft.server.panel.tickets import Tickets
 from raftmft.server.panel.uploads import Uploads
 from raftmft.text.addresses import address_text, is_private_way
-from raftmft.text.amounts import duration_of, size_of, unambiguous
+from raftmft.text.amounts import duration_of, size_of
 
 
 class AdminPort:
@@ -86,7 +87,7 @@ class AdminPort:
                 _amount,
                 role=MANAGER,
                 query=(
-                    Field("kind", "text", "", required=True, choices=("size", "duration", "period")),
+                    Field("kind", "text", "", required=True, choices=("size", "duration", "period", "trash")),
                     Field("text", "text", "", required=True),
                 ),
             ),
@@ -128,6 +129,6 @@ class AdminPort:
 
 
 async def _amount(call: Call) -> Any:
-    readers = {"size": size_of, "duration": duration_of, "period": lambda text: duration_of(unambiguous(text))}
+    readers = {"size": size_of, "duration": duration_of, "period": period_of, "trash": trash_of}
     with validating():
         return readers[call.query["kind"]](call.query["text"])

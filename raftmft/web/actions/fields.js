@@ -46,7 +46,7 @@ const CONTROLS = {
   text: {}, number: whole, flag, list, size: bytes, duration: period, time: { type: "datetime-local" }, file,
   keys: { ...file, read: keyTexts }, rights: { type: "rights" }, picker: { type: "picker" },
   choices: { type: "choices" }, group_map: { type: "group_map", read: linesOf },
-  period: { amount: "period" }, template: { type: "template", read: linesOf },
+  period: { amount: "period" }, trash: { amount: "trash" }, template: { type: "template", read: linesOf },
 };
 
 /** `label` and `help` are used only if the panel's text has no label or hint for the name. */

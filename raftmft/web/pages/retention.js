@@ -17,8 +17,10 @@ export function period(seconds) {
   return seconds ? `${seconds / unit}${word}` : T.unknown;
 }
 
-const trashPeriod = (own, { default_trash_s }) =>
-  (!own && default_trash_s ? `${period(default_trash_s)} (${T.labels.default.toLowerCase()})` : period(own));
+function trashPeriod(own, { default_trash_s }) {
+  if (own < 0) return T.none;
+  return !own && default_trash_s ? `${period(default_trash_s)} (${T.labels.default.toLowerCase()})` : period(own);
+}
 
 export const HISTORY_OPTION = "audit.delete_after_s";
 

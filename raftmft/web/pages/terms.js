@@ -23,7 +23,7 @@ export const used = (bytes, { partial_bytes }) =>
 export function limit(key, value) {
   if (key.endsWith("_bytes")) return size(value);
   if (key.endsWith("_rate")) return T.aSecond(size(value));
-  if (key === "trash_s") return period(value);
+  if (key === "trash_s") return value < 0 ? T.none : period(value);
   if (key === "link_protection") return T.linkProtections[value];
   return key === "expires" ? when(value) : value;
 }

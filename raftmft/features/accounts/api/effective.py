@@ -119,7 +119,7 @@ def _add_defaults(machine: Machine, user: str, holders: dict[str, Fields]) -> No
     }
     policy = machine.retention.policies.get(machine.profiles.of(user).view.uid)
     holders[USER][TRASH] = policy.trash_s if policy else 0
-    trash_s = holders[USER][TRASH] or max(terms.get(TRASH, 0) for terms in holders.values())
+    trash_s = (policy.trash_s or policy.default_trash_s) if policy else 0
     profile = machine.profiles.of(user)
     days = max_age_days(profile.own, profile.groups.values(), holders[CLUSTER][PASSWORD_AGE])
     for terms in holders.values():

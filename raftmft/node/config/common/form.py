@@ -11,7 +11,7 @@ class Form:
 
     A field without one gets a control for its JSON type, and the command option that is spelled like its name.
 
-    - `control`: size, duration, period, time, picker, choices, rights, file, keys, group_map or template.
+    - `control`: size, duration, period, trash, time, picker, choices, rights, file, keys, group_map or template.
     - `of`: the kind of names that a picker offers. `choices`: the values that the control offers.
     - `option`: the command's option, with {} for the value. `otherwise` is the option that clears the field, and
       `emptied` is the value of `option` that does so.

@@ -15,7 +15,7 @@ from raftmft.core.identity.credentials.key_restrictions import parse_sources
 from raftmft.core.identity.credentials.saslprep import composed, login_name
 from raftmft.core.names import user_name_problem
 from raftmft.core.protocols import ALL, ALLOWABLE_PROTOCOLS, parse_protocols
-from raftmft.core.retention.enforcement.policies import FOREVER_S
+from raftmft.core.retention.enforcement.policies import FOREVER_S, NO_TRASH
 from raftmft.core.state import Refuse
 from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of, moment_of, size_of, unambiguous
@@ -56,6 +56,11 @@ def seconds_in(text: str) -> int:
 def period_of(text: str) -> int:
     """Reads a retention period in seconds: a duration, "off" or "forever"."""
     return _PERIODS[text.lower()] if text.lower() in _PERIODS else seconds_in(unambiguous(text))
+
+
+def trash_of(text: str) -> int:
+    """Reads the `trash_s` of a retention policy: a period, "off" or "default"."""
+    return 0 if text.lower() == "default" else period_of(text) or NO_TRASH
 
 
 def tidy_path(text: str) -> str:
