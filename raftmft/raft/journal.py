@@ -91,6 +91,8 @@ class Journal(JournalIndex, PysyncobjJournal):
         self._truncated_from: int | None = None
         self._must_reset = False
         """Whether the next batch begins a segment that replaces all others."""
+        self._must_roll = False
+        """Whether the next batch begins a segment, however small the current one is."""
         self._unsettled: JournalBatch | None = None
         self._failure: str | None = None
         self._disk = disk or OsDisk()
@@ -280,6 +282,17 @@ class Journal(JournalIndex, PysyncobjJournal):
             self._begin_at(self._segments[0].base)
             self._remove_obsolete()
 
+    def cut_after(self, index: int) -> int | None:
+        """Returns the index to which `compact` must go to delete the entries up to `index`. If no segment begins after
+        them yet, it makes the next batch begin one, and returns None.
+        """
+        for part in self._segments:
+            if part.can_begin and part.base.last_index >= index:
+                return part.base.last_index
+        self._must_roll = True
+        self._pending.append(segment.hard_state(self._term, self._vote))  # an idle member has no other record to write
+        return None
+
     def reset_to(self, index: int, term: int, configured: bytes) -> None:
         """Discards the log and restarts it after entry (index, term), with the encoded configuration `configured`. The
         old segments are deleted when the next batch is settled.
@@ -360,7 +373,8 @@ class Journal(JournalIndex, PysyncobjJournal):
         if self._dirty_from is not None and self.configurations and self.configurations[-1][0] >= self._dirty_from:
             self._add_commit_index()  # the batch has a configuration; see `setRaftCommitIndex`
         records = b"".join(self._pending)
-        fresh = self._must_reset or self._segments[-1].size >= min(SEGMENT_BYTES, self.max_segment_bytes)
+        is_ended = self._must_reset or self._must_roll
+        fresh = is_ended or self._segments[-1].size >= min(SEGMENT_BYTES, self.max_segment_bytes)
         data = b""
         if fresh:
             part, data = self._new_segment()
@@ -376,6 +390,7 @@ class Journal(JournalIndex, PysyncobjJournal):
         self._dirty_from = None
         self._truncated_from = None
         self._must_reset = False
+        self._must_roll = False
         self.bytes_written += len(data)
         self._unsettled = JournalBatch(data, self.last_index, part, fresh)
         return self._unsettled

@@ -181,6 +181,7 @@ class Node(Components):
             essential("compaction", self.reclaimer.run),
             essential("scrub", self.scrubber.run),
             Task("trash-pressure", self.headroom.round, self.headroom.until_due),
+            Task("erasure", self.eraser.erase, self.eraser.until_due),
             Task("former-content", partial(watch_former_content, self.data_dir, self.storage, self.outages)),
             Task("member-address", self.address.run),
             Task("certificate-renewal", self.renewal.run),

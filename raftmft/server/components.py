@@ -29,6 +29,7 @@ from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.confirmation import ChunkConfirmation
 from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.chunks.count_audit import CountAudit
+from raftmft.node.chunks.erasure import DiskEraser
 from raftmft.node.chunks.gc_control import GcControl
 from raftmft.node.chunks.headroom import Headroom
 from raftmft.node.chunks.health import Placing
@@ -360,6 +361,18 @@ class Components(MemberComponents):
             self.repairer.damaged,
         )
         self.headroom = Headroom(self.me, self.state, self.epoch, self.view, self.space, self.sweeper, self.reclaimer)
+        self.eraser = DiskEraser(
+            self.me,
+            self.state.machine.erasure_marker,
+            self.epoch,
+            self.driver,
+            self.data_dir,
+            self.storage,
+            self.reference_counts,
+            self.reclaimer,
+            self.log_scrubber,
+            lambda: self.sweeper.is_paused or self.history.has_fork(),
+        )
         self.admin_tls = AdminTls(
             self.settings, self.data_dir, self.listeners.admin.getsockname()[0], self.authority.for_ports
         )

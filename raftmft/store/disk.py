@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable, Iterable, Sequence
 
 from raftmft.store.format import Location, LocationLike, last_number, parse_segment_name
@@ -45,6 +46,7 @@ class SegmentStore:
         )
         self.on_waste: Callable[[], None] = lambda: None
         self._forgotten: dict[Location, bytes] = {}
+        self._reclaiming = threading.Lock()
         self.damaged = 0
         """The number of copies that were found to be damaged."""
         self.space = SpaceMeter(self.directory, self.index, self.writer.segment_size)
@@ -143,6 +145,12 @@ class SegmentStore:
         """Returns the damaged copies that were found since opening and are not known to have been replaced yet."""
         return [(chunk_id, location) for location, chunk_id in list(self._forgotten.items())]
 
+    def drop_forgotten(self, chunk_id: bytes, location: Location) -> None:
+        """Makes a damaged copy garbage, because its chunk is no longer needed. It waits for `reclaim`."""
+        with self._reclaiming:
+            if self._forgotten.pop(location, None):
+                self.index.bury(chunk_id, location)
+
     def drop(self, chunk_id: bytes, location: LocationLike) -> None:
         """Removes an unneeded copy from the index, so that `reclaim` can free its space. Raises StoreFull."""
         if self.index.give_up(chunk_id, location):
@@ -151,10 +159,15 @@ class SegmentStore:
     def reclaim(self, pace: Pace = lambda size: None) -> bool:
         """Reclaims the segment that frees the most space. Returns False if none is worth reclaiming.
 
-        It can block for seconds if `pace` waits, and only one thread at a time may call it. Raises StoreBroken, and any
-        exception from `pace`.
+        It can block for seconds if `pace` waits. Raises StoreBroken, and any exception from `pace`.
         """
-        return self.reclaimer.step(pace)
+        with self._reclaiming:
+            return self.reclaimer.step(pace)
+
+    def wipe(self, segment: str, pace: Pace = lambda size: None) -> bool:
+        """See SegmentReclaimer.wipe. Returns False for a segment that a former member needs."""
+        with self._reclaiming:
+            return segment not in self.space.kept and self.reclaimer.wipe(segment, pace)
 
     def tidy(self, finish: bool) -> None:
         """Frees the writer's preallocated space. With `finish`, also finishes its segment. Raises StoreBroken."""

@@ -147,6 +147,11 @@ class ChunkIndex(StoredTable):
         """Returns the disk usage of a segment. Its holes count as used, unless they are known to free space."""
         return status.st_blocks * _STAT_BLOCK_BYTES if self.holes_free_space else status.st_size
 
+    def unclean_segments(self) -> set[str]:
+        """Returns the segments that are open, or have garbage or chunks that are not indexed. It blocks."""
+        present = files.list_segments(self._directory)
+        return {segment for segment in present if self.garbage_bytes(segment) or not self._is_sealed(segment)}
+
     def _is_sealed(self, segment: str) -> bool:
         """Whether the segment's files are unchanged and fully indexed. If so, records its disk usage."""
         measured = self._stamp(segment)
@@ -233,6 +238,8 @@ class ChunkIndex(StoredTable):
                 if fingerprint(*entry) in garbage and not self._has(segment, entry)
             }
             self.reclaimed(segment, garbage - remaining)
+            if garbage - remaining:  # a crash may have come between the new hint file and the holes
+                self.note_remains(segment)
         if self.digest(segment) != digest:  # some indexed copies never became durable, or have been reclaimed
             if self._is_opening:
                 self.drop(segment)
@@ -264,6 +271,8 @@ class ChunkIndex(StoredTable):
             self._on_lost()  # before finishing the segment, after which no start would notice the loss
         if found.hint.entries:
             self._match(segment, found.hint)  # first, because there may be no space for the hint file
+            if found.torn or found.problems:
+                self.note_remains(segment)
             files.finish(self._directory, segment, fd, found.hint)
             self.seal(segment)
         elif found.problems:

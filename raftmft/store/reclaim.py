@@ -8,13 +8,13 @@ deleted. If there is no space for that, holes are punched on any file system tha
 
 1. The hint file is rewritten without the discarded chunks, and the segment is truncated after the last live chunk.
 2. Adjacent discarded chunks become *gaps* (format.py), with one valid header for up to 1 MiB of them.
-3. The data of the gaps is punched out.
+3. The data of the gaps is punched out, which also zeroes partial pages. Without holes, it is overwritten with zeros.
 
 After a crash at any step, opening the segment with its hint file finds all live chunks. If the hint file is damaged, a
 scan finds a discarded chunk only while its data is intact. This matters because a chunk that appeared to be stored
 without its data would be relied on by the next upload of the same content, which would then be lost. Unfinished work is
 completed after the next start: SpaceMeter notices that the segment is larger than its live data, and every step can be
-repeated.
+repeated. After an erasure, `wipe` takes these steps in each segment with garbage, however little space they free.
 
 **Moving chunks.** Live chunks are read, verified and appended by a dedicated writer, the only one that may use the disk
 reserve. They are synced before the index points to their new locations, and the index is updated before the old segment
@@ -102,7 +102,7 @@ class SegmentLayout(NamedTuple):
 
 
 class SegmentReclaimer:
-    """Reclaims one segment at a time. `step` and `close` block, and only one thread at a time may call them.
+    """Reclaims one segment at a time. The methods block, and only one thread at a time may call them.
 
     `forgotten` has the copies that were found to be damaged, with their chunk ids. Each is kept until the chunk is
     stored elsewhere. `on_damaged` is called for each chunk that could not be moved because it does not match its hash.
@@ -168,6 +168,26 @@ class SegmentReclaimer:
             self._space.record_attempt(due, self._index.live_bytes(due))
         return True
 
+    def wipe(self, segment: str, pace: Pace) -> bool:
+        """Durably zeroes all garbage of a segment, and moves nothing. Returns False if the call must be repeated,
+        because an upload may still report some of its chunks.
+
+        Raises SegmentBusy if the segment is open, StoreFull, StoreBroken or OSError.
+        """
+        self._writer.roll()
+        self._writer.sync()
+        if not os.path.exists(os.path.join(self._directory, segment)):
+            return True
+        if files.read_hint(self._directory, segment) is None:
+            self._index.adopt(segment)
+        with self._index.changing:
+            hint = self._read_hint(segment)
+            layout = self._layout_of(segment, hint, pace)
+            if layout.garbage or len(layout.live) * format.HINT_ENTRY < len(hint.entries):
+                self._index.sync()
+                self._punch(segment, hint, layout, pace)
+        return layout.unindexed <= sum(location.segment == segment for location in list(self._forgotten))
+
     def close(self) -> None:
         """Finishes the segment to which chunks were moved. Raises StoreBroken."""
         self._writer.close()
@@ -183,6 +203,11 @@ class SegmentReclaimer:
             self._free_in_place(segment, pace, may_move=False)
             if not has_space:
                 self._space.postpone(segment)
+
+    def _read_hint(self, segment: str) -> Hint:
+        if (hint := files.read_hint(self._directory, segment)) is None:
+            raise OSError(errno.EIO, "its hint file cannot be read", segment)
+        return hint
 
     def _layout_of(self, segment: str, hint: Hint, pace: Pace) -> SegmentLayout:
         garbage = self._index.garbage(segment)
@@ -215,9 +240,7 @@ class SegmentReclaimer:
     def _free_in_place(self, segment: str, pace: Pace, *, may_move: bool) -> bool:
         """Deletes the segment or punches holes in it. Returns False if its chunks should be moved out instead."""
         with self._index.changing:
-            hint = files.read_hint(self._directory, segment)
-            if hint is None:
-                raise OSError(errno.EIO, "its hint file cannot be read")
+            hint = self._read_hint(segment)
             live_before = self._index.live_bytes(segment)
             layout = self._layout_of(segment, hint, pace)
             is_empty = not layout.live and not self._index.live_bytes(segment)
@@ -273,19 +296,27 @@ class SegmentReclaimer:
                 os.pwrite(fd, header, start)
             os.fdatasync(fd)  # before punching: a scan must never find a chunk's header without its data
             for start, end in gaps:
-                if _freed_bytes(start, end):
-                    pace(files.PAGE)
-                    file_system.punch(fd, start + format.RECORD_HEADER, end)
+                self._zero(fd, start + format.RECORD_HEADER, end, pace)
+            os.fdatasync(fd)  # before the garbage is forgotten, because no later `wipe` would return to it
             if not has_hint:
                 files.write_hint(self._directory, segment, new_hint)
             self._index.reclaimed(segment, layout.garbage)
             self._index.seal(segment)
-        except OSError as error:
-            if error.errno not in _NO_HOLES:
-                raise
-            self._punches = False
         finally:
             os.close(fd)
+
+    def _zero(self, fd: int, start: int, end: int, pace: Pace) -> None:
+        if self._punches:
+            pace(files.PAGE)
+            try:
+                file_system.punch(fd, start, end)
+            except OSError as error:
+                if error.errno not in _NO_HOLES:
+                    raise
+                self._punches = False
+        if not self._punches:
+            pace(end - start)
+            files.pwrite_all(fd, bytes(end - start), start)
 
     def _replace_hint(self, segment: str, hint: Hint) -> bool:
         """Replaces the hint file. If the disk is full, deletes it and returns False, so that opening scans instead."""

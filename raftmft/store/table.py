@@ -234,6 +234,10 @@ class ChunkTable:
             if self.segments.row(location.segment) >= 0 and not self.is_named(chunk_id, location):
                 self._note_garbage(chunk_id, location)
 
+    def note_remains(self, segment: str) -> None:
+        """Records that the segment may have data of chunks that its hint file does not list, until it is reclaimed."""
+        self._change(_BURY, segment, 0, 0)  # no copy has this fingerprint, and it leaves the digest unchanged
+
     def move(self, chunk_id: bytes, old: LocationLike, new: LocationLike) -> bool:
         """Replaces `old` with `new` and marks `old` as garbage. If `old` is not in the table, marks `new` as garbage
         and returns False. Call `require_space` before writing the new copy.

@@ -43,6 +43,7 @@ const KINDS = {
   "unencrypted-content": ["warn", page("options")],
   "shortened-trash": ["warn", page("health")],
   "former-content": ["warn", page("health")],
+  "overdue-erasure": ["warn", page("health")],
   "replaced-states": ["bad", page("health")],
   "gc-disagreements": ["bad", page("health")],
   clock: ["warn"],

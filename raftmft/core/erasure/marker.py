@@ -4,6 +4,9 @@ Each entry that erases content calls `mark`. Every member then removes all unref
 (node/chunks/erasure.py), and confirms that. Only the latest erasure is recorded, because its confirmation covers the
 earlier ones. The record lasts until all members have confirmed it. A member that joins in the meantime must confirm it
 too, because it may have received the content in the Raft log.
+
+A member that still has a chunk can send it to one that has confirmed, for example as a late copy of an upload. So there
+are two *rounds*. The second begins when all members have confirmed the first, and no source of the content is left.
 """
 
 from __future__ import annotations
@@ -23,11 +26,15 @@ _KEY = "erasure"
 
 
 @dataclass(slots=True)
-class _Erasure:
-    """The latest erasure. `waiting_since_ms` has the members that did not confirm an earlier one before it."""
+class Erasure:
+    """The current round of the erasure at the Raft index `erased`. It began at `index`, at the time `began_ms`.
 
+    `waiting_since_ms` has the members that had not confirmed the previous erasure by then.
+    """
+
+    erased: int
     index: int
-    erased_ms: int
+    began_ms: int
     confirmed: list[str]
     waiting_since_ms: dict[str, int]
 
@@ -43,22 +50,25 @@ class ErasureMarker:
 
     def mark(self) -> None:
         """Records that the current entry has removed references to content that must leave all disks."""
-        self._store(_Erasure(self._state.index, self._state.stamp_ms, [], self.unconfirmed()))
+        self._begin_round(erased=self._state.index)
 
     def unconfirmed(self) -> dict[str, int]:
         """Returns the ids of the members that may still store erased content, each with the time since when."""
         if (erasure := self._load()) is None:
             return {}
         return {
-            member.id: erasure.waiting_since_ms.get(member.id, erasure.erased_ms)
+            member.id: erasure.waiting_since_ms.get(member.id, erasure.began_ms)
             for member in self._members.list()
             if member.id not in erasure.confirmed
         }
 
-    def due_index(self, member: str) -> int:
-        """Returns the Raft index of the erasure that the member has to confirm, or 0 if there is none."""
+    def due(self, member: str) -> Erasure | None:
+        """Returns the round that the member has to confirm, if any."""
         erasure = self._load()
-        return 0 if erasure is None or member in erasure.confirmed else erasure.index
+        return None if erasure is None or member in erasure.confirmed else erasure
+
+    def _begin_round(self, erased: int) -> None:
+        self._store(Erasure(erased, self._state.index, self._state.stamp_ms, [], self.unconfirmed()))
 
     def _confirm(self, command: ErasureConfirm) -> NoValue:
         if (erasure := self._load()) is None:
@@ -67,13 +77,17 @@ class ErasureMarker:
         if command.index >= erasure.index:
             erasure.confirmed.append(command.member)
         self._store(erasure)
-        if not self.unconfirmed():
+        if self.unconfirmed():
+            return {}
+        if erasure.index == erasure.erased:
+            self._begin_round(erasure.erased)
+        else:
             self._settings.put(_KEY, "")
         return {}
 
-    def _load(self) -> _Erasure | None:
+    def _load(self) -> Erasure | None:
         stored = self._settings.get(_KEY, "")
-        return _Erasure(**json.loads(stored)) if stored else None
+        return Erasure(**json.loads(stored)) if stored else None
 
-    def _store(self, erasure: _Erasure) -> None:
+    def _store(self, erasure: Erasure) -> None:
         self._settings.put(_KEY, json.dumps(asdict(erasure), sort_keys=True))

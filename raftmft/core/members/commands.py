@@ -374,7 +374,7 @@ class RsaKeyAdd(TypedCommand[NoValue]):
 
 @command(1330, RELEASE_0_7, Frees.NEVER)
 class ErasureConfirm(TypedCommand[NoValue]):
-    """Confirms that the content that was erased up to the Raft index `index` has left a member's disks."""
+    """Confirms that erased content has left a member's disks. `index` identifies the round (erasure/marker.py)."""
 
     member: str
     index: int

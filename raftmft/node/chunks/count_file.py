@@ -213,6 +213,11 @@ class CountFile(Tally):
             )
             self._for_ids(f"DELETE FROM queue WHERE id IN ({_EACH_ID}) AND seq <= ?3", b"".join(done), taken.seq)
 
+    def queued_after(self, after: bytes) -> list[bytes]:
+        """Returns the first MAX_TAKEN ids in the queue that are greater than `after`, in order."""
+        rows = self._db.execute("SELECT id FROM queue WHERE id > ? ORDER BY id LIMIT ?", (after, MAX_TAKEN))
+        return [chunk_id for (chunk_id,) in rows]
+
     def queue_size(self) -> QueueSize:
         """Measures the queue without reading it."""
         return QueueSize(

@@ -20,12 +20,14 @@ from raftmft.logs.lines import fields
 from raftmft.node.chunks.logged import LoggedChunks
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.runtime.tasks import note_error, note_run
+from raftmft.raft.anchor import anchor_path, read_anchor
 from raftmft.raft.checkpoint import StateFailed
 from raftmft.raft.disk import UNREADABLE, OsDisk, read_uncached
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal
 from raftmft.raft.salvage import damage_in
-from raftmft.raft.stretches import Segment
+from raftmft.raft.stretches import Segment, segment_names
+from raftmft.store.files import fsync_directory
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
@@ -124,6 +126,38 @@ class LogScrubber:
             await trio.to_thread.run_sync(anchor.write, OsDisk(), self._journal.path)
         except OSError as error:  # the previous anchor remains valid
             log.warning("cannot write the anchor of the Raft log: %s", error)
+        return True
+
+    async def drop_through(self, index: int, limit: int) -> bool:
+        """Deletes the entries up to `index` from all files, but none after `limit`. Returns False if the call must be
+        repeated. Raises RaftmftError or OSError.
+        """
+        journal = self._journal
+        if journal.base_index < index:
+            cut = self._driver.alter(lambda _: journal.cut_after(index))
+            if cut is None or cut > min(limit, self._logged.droppable()):
+                return False
+            if cut > self._driver.compaction.latest_index:
+                await self._save()
+            if cut <= self._logged.droppable():
+                self._driver.alter(lambda _: journal.compact(cut, keep_bytes=0))
+            return False  # another thread deletes the files
+        async with self._lock:
+            current = [segment.path for segment, _ in journal.durable_segments()]
+            return await trio.to_thread.run_sync(self._delete_copies, index, current)
+
+    def _delete_copies(self, index: int, current: list[str]) -> bool:
+        """Deletes the other files that may have entries up to `index`, once the obsolete segments are gone."""
+        disk = OsDisk()
+        path = Path(self._journal.path)
+        if segment_names(disk, str(path))[:1] != current[:1]:
+            return False
+        if (anchor := read_anchor(disk, str(path))) is None or anchor.image.base.last_index < index:
+            disk.remove(anchor_path(str(path)))
+        for file in (*self._aside.glob(f"*{path.name}.*"), *self._aside.glob("*anchor*")):
+            file.unlink(missing_ok=True)
+        for folder in filter(Path.exists, (path.parent, self._aside)):
+            fsync_directory(folder)
         return True
 
     async def _read(self) -> None:

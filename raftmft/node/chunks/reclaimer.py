@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 import trio
 
@@ -119,7 +119,7 @@ class Reclaimer:
 
     async def _work(self, *, is_idle: bool) -> None:
         async with self._working:
-            await self._tidy(is_idle=is_idle)
+            await self.tidy(is_idle=is_idle)
             await self._reclaim()
 
     def _is_busy(self) -> bool:
@@ -134,7 +134,7 @@ class Reclaimer:
         except (RaftmftError, OSError) as error:
             log.error("cannot reclaim disk space: %s", error)
 
-    async def _tidy(self, *, is_idle: bool) -> None:
+    async def tidy(self, *, is_idle: bool, must_finish: Collection[str] = ()) -> None:
         """Asks writers to finish open segments or release preallocated space, if that frees enough."""
         finish_by_writer: dict[str, bool] = {}  # False only releases the preallocated space
         writers = {worker.name + suffix: worker for worker in self._workers() for suffix in ("", COPIES)}
@@ -143,7 +143,7 @@ class Reclaimer:
         segments = await trio.to_thread.run_sync(self._storage.space.open_segments)
         for segment, (garbage, waste) in segments.items():
             writer, _ = parse_segment_name(segment) or ("", 0)
-            if garbage >= (FINISH_IDLE if is_idle else FINISH_BUSY):
+            if segment in must_finish or garbage >= (FINISH_IDLE if is_idle else FINISH_BUSY):
                 finish_by_writer[writer] = True
             elif is_idle and waste >= PREALLOCATED_IDLE_BYTES:
                 finish_by_writer.setdefault(writer, False)

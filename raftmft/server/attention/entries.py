@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from raftmft.core.erasure.marker import ERASED_WITHIN_S
 from raftmft.core.identity.brute_force import ACTOR
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.machine.state_machine import Machine
@@ -27,6 +28,7 @@ def attention(
         *_clock(machine, now_ms),
         *_replaced_states(machine, outages),
         *_former_content(machine, outages),
+        *_overdue_erasure(machine, now_ms),
         *_unchecked(features),
     ]
     return sorted(entries, key=lambda entry: entry.rank)
@@ -122,6 +124,19 @@ def _former_content(machine: Machine, outages: Outages) -> Iterator[AttentionEnt
             f"Files of a former cluster use disk space on {named('member', names)}. Extract those that you need "
             "(docs/recovery/old-site.md), and delete former-* in the data directory.",
             "raftmft status",
+        )
+
+
+def _overdue_erasure(machine: Machine, now_ms: int) -> Iterator[AttentionEntry]:
+    unconfirmed = machine.erasure_marker.unconfirmed()
+    overdue = {member for member, since_ms in unconfirmed.items() if now_ms - since_ms > 1000 * ERASED_WITHIN_S}
+    if overdue and (names := sorted(row.name for row in machine.members.list() if row.id in overdue)):
+        yield AttentionEntry(
+            "overdue-erasure",
+            len(names),
+            f"Erased content may still be on the disks of {named('member', names)}. Start any member that is down. "
+            "On a running one, the task erasure shows the cause.",
+            "raftmft task list",
         )
 
 

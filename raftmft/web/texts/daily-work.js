@@ -63,6 +63,7 @@ export const DAILY_WORK = {
     "unwrapped-keys": ["Unwrapped keys"], "unencrypted-content": ["Unencrypted content", "Show the options"],
     "shortened-trash": ["Shortened trash", "Show storage health"],
     "former-content": ["Files of a former cluster", "Show storage health"],
+    "overdue-erasure": ["Erased content", "Show storage health"],
     "replaced-states": ["Replaced state", "Show storage health"],
     "gc-disagreements": ["Reference counts", "Show storage health"],
     "blocked-directories": ["Granted directories", "Show files"],
