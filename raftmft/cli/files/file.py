@@ -19,7 +19,7 @@ from raftmft.cli.files.trash import describe_tree, restore_all
 from raftmft.cli.retention.file_restore import restore_as_of
 from raftmft.text.display import counted
 
-_KEPT_COLUMNS = ("version", "state", "since", "size", "path")
+_KEPT_COLUMNS = ("version", "state", "since", "until", "size", "path")
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
@@ -346,7 +346,8 @@ def _list_blocked_symlinks(client: Client, output: str) -> None:
 
 
 def _print_kept(output: str, rows: list[dict[str, Any]]) -> None:
-    print_list(output, rows, _KEPT_COLUMNS + ("removed_by", "reason") * any(row.get("removed_by") for row in rows))
+    used = [column for column in ("kept_because", "removed_by", "reason") if any(row[column] for row in rows)]
+    print_list(output, rows, (*_KEPT_COLUMNS, *used))
 
 
 def _print_partials(rows: list[dict[str, Any]]) -> None:

@@ -140,6 +140,7 @@ class TrashStore:
             names = names_in(row["path"])
             row["replaced"] = bool(self.inode_at(location.view, names))
             row["cause"] = self._cause(row["version"], names[-1])
+            row["purge_ms"], row["kept_because"] = self._namespace.gate.minimum_periods.earliest_purge(row["version"])
             row["path"] = location.root + row["path"]
         return rows
 

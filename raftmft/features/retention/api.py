@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention import commands as c
@@ -47,6 +47,8 @@ KEPT = {
     "path": str,
     "state": str,
     "cause": str,
+    "until": (str, None),
+    "kept_because": str,
     "index": int,
     "since": str,
     "size": int,
@@ -329,6 +331,7 @@ class RetentionApi:
                     "index": row["at"],
                     "state": "version" if row["file"] else "trash",
                     "since": iso(row["time_ms"]),
+                    "until": iso_or_none(row["purge_ms"]),
                 }
                 for row in found
             ]

@@ -43,6 +43,7 @@ export function Trash({ path, contains, after }) {
         path: null,
         state: (_, row) => [badge(stateOf(row)), recallOf(row)],
         deleted: (_, { since }) => when(since),
+        kept_until: (_, row) => [when(row.until), row.kept_because && html`<small> (${row.kept_because})</small>`],
         size,
         actions: (_, row) => buttons(removed ? ["fileRestore", "versionErase"] : actionsOf(row), subject(row), row.path),
       }} />`;

@@ -113,6 +113,7 @@ export const SHELL = {
   ].filter(Boolean).join(", ") || "none",
   labels: {
     client: "Client", credentials: "Credentials", deleted: "Deleted", kept_since: "Replaced or deleted",
+    kept_until: "Kept until",
     last_address: "Last address", last_login: "Last login", recovery_codes: "Recovery codes left",
   },
   words: { upload_failed: "upload failed", download_failed: "download failed", operation_failed: "operation failed" },

@@ -5,12 +5,15 @@ A content is known by its size.
 
 import random
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import product
 
 import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.retention import commands as r
+from raftmft.core.retention import pressure
+from raftmft.core.retention.enforcement.policies import NO_TRASH
 from tests.support.core.machine_world import path
 from tests.support.core.retention_world import HOUR, Keeps
 from tests.support.tiers import scaled
@@ -18,12 +21,15 @@ from tests.support.tiers import scaled
 pytestmark = pytest.mark.slow
 
 NAMES = ("a", "b", "d/a", "d/b")
+WEIGHTS = {"put": 9, "remove": 2, "rename": 3, "restore": 2, "hold": 1, "wait": 7, "pressure": 1, "erase": 1}
+DEFAULT_S = 7 * 24 * HOUR
 
 
 @dataclass
 class File:
     size: int
     born: int
+    version: int
     versions: list = field(default_factory=list)
 
 
@@ -33,12 +39,16 @@ class Kept:
     size: int
     name: str
     gone: int
+    version: int
+    kept_since: int
+    is_surplus: bool = False
 
 
 class Model:
     def __init__(self, versions, trash_s, expire_s, write_once_s):
         self.most = versions
-        self.stay = max(trash_s, HOUR * bool(versions))
+        self.is_default = not trash_s
+        self.stay = max(trash_s or DEFAULT_S, HOUR if versions else 0)
         self.life = expire_s
         self.lock = write_once_s
         self.files = {}
@@ -54,21 +64,40 @@ class Model:
     def displace(self, name):
         self.order += 1
         file = self.files.pop(name)
-        return file.versions + [Kept(self.order, file.size, name, self.now)] * bool(self.stay)
+        content = Kept(self.order, file.size, name, self.now, file.version, self.now)
+        return file.versions + ([content] if self.stay else [])
 
     def remove(self, name):
         if name in self.files:
-            self.trash += [Kept(one.order, one.size, name, self.now) for one in self.displace(name)]
+            self.trash += [replace(one, name=name, gone=self.now) for one in self.displace(name)]
+            self.notice_burst(name)
+
+    def notice_burst(self, name):
+        copies = sorted(one for one in self.trash if one.name == name)
+        if self.is_default and len(copies) >= 4 and self.now - copies[-4].gone < HOUR:
+            copies[-2].is_surplus = True
 
     def place(self, name, file, adopts=True):
         taken = [one for one in self.trash if adopts and one.name == name]
         latest = sorted(file.versions + taken, reverse=True)
         self.trash = [one for one in self.trash if one not in taken] + latest[self.most :]
-        self.files[name] = File(file.size, file.born, latest[: self.most])
+        self.files[name] = replace(file, versions=latest[: self.most])
+
+    def give_way(self, wanted_bytes):
+        if not self.is_default or self.is_held:
+            return
+        for one in sorted(self.trash, key=lambda one: (not one.is_surplus, one.gone, one.version)):
+            if wanted_bytes > 0:
+                wanted_bytes -= one.size
+                self.trash.remove(one)
+
+    def forget(self, kept):
+        for entries in (self.trash, *(file.versions for file in self.files.values())):
+            entries[:] = [one for one in entries if one is not kept]
 
     def kept(self, name):
         everything = self.trash + [one for file in self.files.values() for one in file.versions]
-        return [one for one in everything if one.name == name or one in self.files.get(name, File(0, 0)).versions]
+        return [one for one in everything if one.name == name or one in self.files.get(name, File(0, 0, 0)).versions]
 
     def settle(self):
         for name, file in list(self.files.items()):
@@ -79,7 +108,7 @@ class Model:
 
 def play(w, model, dice, size):
     name, other = dice.sample(NAMES, 2)
-    verb = dice.choices(("put", "remove", "rename", "restore", "hold", "wait"), (8, 2, 3, 2, 1, 8))[0]
+    verb = dice.choices(list(WEIGHTS), list(WEIGHTS.values()))[0]
     is_there = name in model.files
     is_free = model.is_free(name)
 
@@ -91,7 +120,9 @@ def play(w, model, dice, size):
     if verb == "put" and does(c.BeginUpload(w.ann, path(f"f/{name}"), truncate=True), is_free):
         w.publish(w.ann, w.index, size)
         w.ok(c.FinishBlocks(w.ann, path(f"f/{name}")))  # until then, its sender may rename it
-        model.place(name, File(size, model.now, model.displace(name) if is_there else []), not is_there)
+        model.place(name, File(size, model.now, w.index, model.displace(name) if is_there else []), not is_there)
+        if is_there:
+            model.notice_burst(name)
     elif verb == "remove" and does(c.Remove(w.ann, path(f"f/{name}")), is_there and is_free):
         model.remove(name)
     elif verb == "rename" and does(
@@ -103,19 +134,46 @@ def play(w, model, dice, size):
         latest = max(model.kept(name))
         latest.gone = model.now
         model.remove(name)
-        model.place(name, File(latest.size, model.now))
+        model.place(name, File(latest.size, model.now, w.index))
     elif verb == "hold":
         w.release("h") if model.is_held else w.ok(r.HoldAdd("h", "/:f/d"))
         model.is_held ^= True
     elif verb == "wait":
         w.wait(600)
         model.now += 600
+    elif verb == "pressure":
+        w.ok(r.TrashGiveWay(tuple(pressure.choose(w.machine._db, size))))
+        model.give_way(size)
+    elif verb == "erase":
+        erase(w, model, name, does)
 
 
-@pytest.mark.parametrize("seed", scaled([0b0101, 0b1010, 0b1111], range(16)))  # a bit for each term
+def erase(w, model, name, does):
+    """Takes the steps of `file erase`, up to the first that a hold or the write-once period refuses."""
+    rows = w.machine.retention.trash_store.kept(f"/:f/{name}", trash=False, after=0, limit=1000)
+    for row, kept in zip(rows, sorted(model.kept(name), key=lambda one: one.version), strict=True):
+        is_free = not model.is_held and model.now - kept.kept_since >= model.lock
+        if not does(c.FileErase(row["path"], 0, row["version"]), is_free):
+            return
+        model.forget(kept)
+    if name in model.files:
+        inode = w.machine.retention.trash_store.inode_at(*w.machine.browser.locate(f"/:f/{name}")[1:])
+        ((version,),) = w.machine.catalog.rows("SELECT version FROM inodes WHERE id = ?", inode)
+        if not does(c.FileErase(f"/:f/{name}", inode, version), model.is_free(name)):
+            return
+        del model.files[name]
+    assert not w.apply(r.FileRestore(f"/:f/{name}")).ok
+
+
+POLICIES = [
+    {"versions": versions, "trash_s": trash_s, "expire_s": expire_s, "write_once_s": write_once_s}
+    for versions, trash_s, expire_s, write_once_s in product((0, 2), (0, NO_TRASH, 2 * HOUR), (0, 1800), (0, 1200))
+]
+
+
+@pytest.mark.parametrize("seed", scaled([0, 9, 15, 18], range(len(POLICIES))))
 def test_retention_matches_the_model_and_replays_identically(seed):
-    terms = {"versions": 2, "trash_s": 2 * HOUR, "expire_s": 1800, "write_once_s": 1200}
-    terms = {term: value * (seed >> bit & 1) for bit, (term, value) in enumerate(terms.items())}
+    terms = POLICIES[seed]
     w = Keeps(":memory:")
     model = Model(**terms)
     dice = random.Random(seed)

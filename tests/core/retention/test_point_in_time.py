@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import FULL_BACKUPS
+from raftmft.core.command import FULL_BACKUPS, RELEASE_0_6
 from raftmft.core.fs.namespace import DIRECTORY, FILE, PERMISSION_BITS, SERVER_TIME
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import OFF
@@ -147,6 +147,7 @@ def test_random_changes_are_undone_and_the_plan_predicts_every_outcome(seed):
 
 
 def test_content_that_is_not_kept_is_reported_and_no_other_version_takes_its_place(r):
+    r.switch_off_trash()
     r.policy(versions=1)
     r.put(r.ann, "f/a", 1)
     r.put(r.ann, "f/gone", 1, seed=2)
@@ -180,7 +181,7 @@ def test_the_history_of_a_policy_from_an_earlier_level_begins_after_the_upgrade(
     world.ok(c.RetentionSet("/ann", trash_s=DAY))
     world.put(world.login(), "a")
     moment(world)
-    world.rise()
+    world.rise(RELEASE_0_6)
     assert history_since_ms(world.machine._db, tree) is None
     world.ok(c.RetentionTick())
     assert history_since_ms(world.machine._db, tree) == world.now_ms
@@ -190,6 +191,7 @@ def test_the_history_of_a_policy_from_an_earlier_level_begins_after_the_upgrade(
 
 
 def test_without_a_trash_newer_files_stay_and_nothing_is_destroyed_unless_that_is_requested(r):
+    r.switch_off_trash()
     for name, size in (("g/a", 1), ("f/a", 2), ("f/d/new", 3)):
         r.put(r.ann, name, size)
     assert Restore(r, moment(r), is_from_backup=True).run() == {
@@ -290,6 +292,8 @@ def test_a_request_that_is_probably_a_mistake_is_refused_and_no_link_is_followed
 
 
 def test_the_history_covers_its_period_survives_a_clock_jump_and_ends_with_the_policy(r):
+    r.switch_off_trash()
+
     def rows():
         r.now_ms += 61_000
         r.settle()

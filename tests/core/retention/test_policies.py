@@ -207,6 +207,8 @@ def test_archiving_preserves_paths_and_links_overwrites_nothing_and_retries_if_b
 
 
 def test_sweep_repair_and_check_include_versions_and_trash_until_they_are_purged(w):
+    w.switch_off_trash()
+
     def known():
         with closing(open_reader(w.file)) as reader:
             found = sorted(one.size for page in all_contents(reader) for _, one in page)
@@ -221,6 +223,7 @@ def test_sweep_repair_and_check_include_versions_and_trash_until_they_are_purged
         w.policy(max_kept_bytes=most)
         assert known() == left
     w.policy(**OFF)
+    w.wait(24 * HOUR)
     assert known() == [4] and not w.machine.retention.is_in_use()
 
 

@@ -11,7 +11,6 @@ from raftmft.core.retention.enforcement.policies import OFF
 from tests.support.core.machine_world import World, path
 from tests.support.core.retention_world import HOUR
 from tests.support.core.rules_world import Ruled
-from tests.support.core.tenant_world import change
 
 pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
@@ -44,6 +43,7 @@ def test_a_rule_without_the_setting_keeps_files_for_seven_days(r, name, tree):
 )
 @pytest.mark.parametrize("is_set_first", [True, False])
 def test_the_longer_of_the_rules_period_and_the_policys_applies(r, terms, hours, is_set_first):
+    r.switch_off_trash()
     r.rule(on=["download"], restorable="2h")
     if is_set_first:
         r.policy(**terms)
@@ -75,6 +75,7 @@ def test_kept_files_use_no_quota_and_are_visible_only_to_readers(r):
 
 
 def test_a_legal_hold_outlasts_the_period(r):
+    r.switch_off_trash()
     r.rule(on=["download"], restorable="1m")
     collect(r)
     r.ok(HoldAdd("case", "/:f"))
@@ -84,14 +85,15 @@ def test_a_legal_hold_outlasts_the_period(r):
     assert trash(r) == []
 
 
-def test_kept_files_outlive_their_uploader_and_protect_their_folder(r):
+def test_kept_files_outlive_their_uploader_and_their_folder(r):
+    r.switch_off_trash()
     r.rule(on=["download"])
     collect(r)
     r.ok(c.UserRemove("ann"))
-    assert "1 restorable file" in r.apply(change("remove folder f")).rejection.text
-    r.ok(FileRestore("/:f/a"))
-    r.do("remove folder f", force=True)
-    assert not r.machine.catalog.rows("SELECT * FROM protected_trash")
+    r.do("remove folder f")
+    r.wait(HOUR)
+    r.ok(FileRestore("/:f/a", to="/:g/a"))
+    assert r.stat("g/a", "bob")["size"] == 10
 
 
 @pytest.mark.parametrize("verb", ["move", "copy"])
@@ -103,6 +105,7 @@ def test_a_replaced_target_is_kept(r, verb):
 
 
 def test_a_chained_rule_keeps_deleted_files_only_if_a_download_started_the_chain(r):
+    r.switch_off_trash()
     r.rule(on=["download"])
     r.rule("next", folders=["g"])
     collect(r, verb="move", target="/:g/a")
@@ -113,6 +116,7 @@ def test_a_chained_rule_keeps_deleted_files_only_if_a_download_started_the_chain
 
 
 def test_a_rule_can_opt_out(r):
+    r.switch_off_trash()
     r.rule(on=["download"], restorable="off")
     collect(r)
     assert trash(r) == []

@@ -35,6 +35,7 @@ def test_the_sql_cost_of_retention_does_not_grow_with_the_number_of_policies():
 
 def test_the_leader_checks_all_trees_in_turn_and_a_changed_one_first(monkeypatch):
     world = Keeps(":memory:")
+    world.switch_off_trash()
     add_policies(world, range(7))
     monkeypatch.setattr(retention, "TREES_AT_ONCE", 3)
     policies = world.machine.retention.policies

@@ -7,12 +7,11 @@ from raftmft.core.outcome import Code
 from raftmft.core.retention import commands as rc
 from raftmft.core.retention.commands import TrashEvict
 from raftmft.core.retention.enforcement import gate
-from raftmft.core.retention.enforcement.policies import OFF
-from raftmft.core.retention.forecast import forecast
+from raftmft.core.retention.enforcement.policies import NO_TRASH, OFF
+from raftmft.core.retention.forecast import forecast, forecast_of
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from tests.support.core.machine_world import path
 from tests.support.core.retention_world import HOUR
-from tests.support.core.tenant_world import change
 
 pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
@@ -165,6 +164,7 @@ def test_an_eviction_that_was_chosen_earlier_purges_nothing_once_the_limit_is_ra
 @pytest.mark.parametrize("before", [{}, {"expire_s": 180 * DAY}, {"max_kept_bytes": 1, "trash_s": 60}])
 @pytest.mark.parametrize("afterwards", [{}, OFF, {"expire_s": 180 * DAY}])
 def test_files_deleted_by_a_new_or_shortened_policy_stay_restorable_for_a_day(r, before, afterwards):
+    r.switch_off_trash()
     r.policy(**before)
     r.put(r.ann, "f/old", 7)
     r.wait(HOUR)
@@ -190,6 +190,7 @@ def test_restorable_expired_files_do_not_count_toward_the_trash_limit(full):
 
 
 def test_files_that_expire_as_the_policy_intends_are_not_kept(r):
+    r.switch_off_trash()
     r.put(r.ann, "f/existing")
     r.policy(expire_s=DAY + HOUR)
     r.policy("/:g", expire_s=60)
@@ -199,6 +200,7 @@ def test_files_that_expire_as_the_policy_intends_are_not_kept(r):
 
 
 def test_an_expired_file_stays_restorable_after_a_new_upload_to_its_name(r):
+    r.switch_off_trash()
     r.put(r.ann, "f/a", 7)
     r.wait(HOUR)
     r.policy(expire_s=360, versions=1)
@@ -207,15 +209,16 @@ def test_an_expired_file_stays_restorable_after_a_new_upload_to_its_name(r):
     assert trash(r) == [("/:f/a", 7)]
 
 
-def test_a_folder_with_restorable_files_is_removed_only_by_force(monkeypatch, r):
-    r.put(r.ann, "f/b")
-    r.put(r.ann, "f/a")
+def test_files_that_a_mistaken_policy_has_deleted_outlive_their_folder_for_the_day(r):
+    r.switch_off_trash()
+    r.put(r.ann, "f/a", 7)
     r.wait(HOUR)
     r.policy(expire_s=360)
     r.policy(**OFF)
-    monkeypatch.setattr("raftmft.core.identity.config_changes.MAX_COUNTED", 1)
-    assert "has at least 1 restorable file" in r.apply(change("remove folder f")).rejection.text
-    r.do("remove folder f", force=True)
+    r.do("remove folder f")
+    r.wait(DAY - 600)
+    assert r.kept("/:f", trash=True) == [7]
+    r.wait(600)
     assert not r.machine.retention.is_in_use() and r.code(rc.FileRestore("/:f/a")) == Code.NOT_FOUND
 
 
@@ -251,6 +254,49 @@ def test_the_forecast_matches_the_effect_of_the_policy(r, terms, is_held):
         size - r.stored("folder f")[1],
     )
     assert (expected.purged_files, expected.purged_bytes) == (len(purged), sum(purged))
+
+
+@pytest.mark.parametrize("lowered", [{"trash_s": 1}, {"trash_s": NO_TRASH}, OFF], ids=str)
+def test_trash_stays_for_a_day_after_its_period_is_lowered(r, lowered):
+    r.switch_off_trash()
+    r.policy(trash_s=30 * DAY)
+    discard(r, r.ann, "f/before", 1)
+    r.wait(HOUR)
+    old = r.machine.retention.policies.all()[0]
+    r.policy(**lowered)
+    expected = forecast_of(r.machine._db, old, r.machine.retention.policies.get(old.tree), r.now_ms)
+    assert expected.losses() == ["1 file in the trash or kept as versions will be purged within 1 day"]
+    r.wait(1)
+    discard(r, r.ann, "f/after", 2)
+    r.wait(DAY - 600)
+    r.policy(**lowered)  # which does not extend the day
+    assert trash(r) == [("/:f/before", 1)]
+    r.wait(600)
+    assert trash(r) == []
+
+
+def test_the_day_of_grace_does_not_extend_the_former_period(r):
+    r.policy(trash_s=HOUR)
+    discard(r, r.ann, "f/a", 1)
+    r.policy(trash_s=1)
+    r.wait(HOUR - 1)
+    assert trash(r) == [("/:f/a", 1)]
+    r.wait(1)
+    assert trash(r) == []
+
+
+def test_excess_versions_stay_for_a_day_after_their_number_is_lowered(r):
+    r.policy(versions=3, trash_s=NO_TRASH)
+    for size in (1, 2, 3, 4):
+        r.put(r.ann, "f/a", size)
+    r.wait(2 * HOUR)
+    r.policy(versions=1)
+    r.wait(DAY - 600)
+    assert trash(r) == [("/:f/a", 1), ("/:f/a", 2)]
+    entries = r.machine.retention.trash_store.kept("/:f", trash=True, after=0, limit=10)
+    assert {(entry["kept_because"], entry["purge_ms"]) for entry in entries} == {("policy changed", r.now_ms + 600_000)}
+    r.wait(600)
+    assert r.kept("/:f/a") == [3]
 
 
 # --- lost content ----------------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
-from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policies, TreePolicy
+from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policies
 
 
 class Reason(StrEnum):
@@ -45,18 +45,20 @@ class MinimumPeriods:
         self._policies = policies
         self._rows = policies.rows
 
-    def earliest_purge(self, policy: TreePolicy, version: int) -> tuple[int, Reason]:
-        """Returns the date in milliseconds from which an entry of the trash is due, and the reason if it is protected.
-
-        Only a default trash or a size limit purges it earlier, and only after any minimum period.
+    def earliest_purge(self, version: int) -> tuple[int | None, str]:
+        """Returns the date in milliseconds from which kept content is due, or None for a version, which lasts as long
+        as its file. Also returns the Reason of protected trash. Other trash may give way earlier.
         """
         reason_column = "reason" if self._policies.is_level_16 else "NULL"
-        ((gone_ms, deleted_ms, reason, offset_ms),) = self._rows(
-            f"SELECT gone_ms, coalesce(deleted_ms, gone_ms), {reason_column}, stamp_ms - clock_ms "
-            "FROM retention, kept LEFT JOIN protected_trash USING (version) WHERE version = ?",
-            version,
+        query = (
+            f"SELECT k.tree, gone_ms, coalesce(deleted_ms, gone_ms), {reason_column}, stamp_ms - clock_ms "
+            "FROM retention, kept k LEFT JOIN protected_trash USING (version) WHERE version = ? AND file = 0"
         )
-        return offset_ms + max(gone_ms, deleted_ms + policy.kept_ms(deleted_ms)), Reason(reason or "")
+        rows = self._rows(query, version) if self._policies.is_level_13 else []
+        for tree, gone_ms, deleted_ms, reason, offset_ms in rows:
+            if policy := self._policies.get(tree):
+                return offset_ms + max(gone_ms, deleted_ms + policy.kept_ms(deleted_ms)), reason or ""
+        return None, ""
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def begin(self, versions: Iterable[int], minimum: MinimumPeriod) -> None:
