@@ -76,7 +76,7 @@ def test_a_lost_node_rolls_back_all_its_uploads_even_if_they_had_started_again(r
         send(r, ftp := login(r), name)
         r.begin(ftp, name)
     r.ok(RESTART)
-    assert references(r) == [("file", 7), ("partial", 20), ("partial", 20), ("trash", 20)]
+    assert references(r) == [("file", 7), ("partial", 20), ("partial", 20), ("trash", 20), ("trash", 20)]
 
 
 @pytest.mark.parametrize(("size", "left"), [(200_000, "partial"), (199_999, "file")])
@@ -98,7 +98,7 @@ def test_a_rollback_does_not_disturb_the_next_attempt(r):
 
 
 @pytest.mark.parametrize("ending", ["append", "logout", "time"])
-def test_a_possibly_complete_file_is_not_rolled_back_and_its_old_content_is_released(r, ending):
+def test_a_possibly_complete_file_is_not_rolled_back_and_its_old_content_is_in_the_trash(r, ending):
     r.put(r.bob, "f/a", 7)
     send(r, ftp := login(r))
     if ending == "append":
@@ -108,7 +108,7 @@ def test_a_possibly_complete_file_is_not_rolled_back_and_its_old_content_is_rele
     else:
         r.now_ms += RESUMABLE_MS
     cut(r, login(r))
-    assert references(r) == [("file", 20)]
+    assert references(r) == [("file", 20), ("trash", 7)]
 
 
 def test_protected_files_and_ordinary_uploads_are_not_rolled_back(r):
@@ -124,6 +124,7 @@ def test_protected_files_and_ordinary_uploads_are_not_rolled_back(r):
 
 
 def test_a_file_or_its_sender_can_be_removed_during_a_block(r):
+    r.switch_off_trash()
     ftp = login(r)
     for name in ("a", "f/a", "f/b"):
         r.put(r.ann, name, 7)
@@ -159,4 +160,6 @@ def test_a_first_block_that_inspection_releases_is_rolled_back_only_if_the_next_
         assert r.code(c.BeginUpload(ftp, path("f/a"))) == Code.CONFLICT
     r.ok(RESTART)
     r.ok(HeldVerdict(pending, accepted))
-    assert references(r) == ([("file", 7), ("trash", 65_536)] if has_failed else [("event", 65_536), ("file", 65_536)])
+    rolled_back = [("file", 7), ("trash", 65_536)]
+    published = [("event", 65_536), ("file", 65_536), ("trash", 7)]
+    assert references(r) == (rolled_back if has_failed else published)

@@ -72,6 +72,7 @@ def trash(w, tree="/:f"):
 # --- in the cluster --------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("verb", ["copy", "move", "write", "unzip"])
 def test_the_newest_arrival_wins_in_every_order(w, verb):
+    w.switch_off_trash()  # so that only superseded content is kept
     upload(w, 1, 2, 3)
     for order in itertools.permutations((1, 2, 3)):
         world = w.copied(":memory:")

@@ -70,7 +70,9 @@ def test_a_failed_event_keeps_no_clear_text_and_another_member_continues_at_the_
     cluster.settle(copies=False)
     cluster.run("event", "retry", str(event["id"]))
     events(cluster, "open", "done")
-    cluster.sftp("n2", f"lcd {tmp_path}\nget -r bank\nrm bank/d/large\n")
+    cluster.sftp("n2", f"lcd {tmp_path}\nget -r bank\n")
+    cluster.switch_off_trash()  # only now, so that clear text which the rule has put in the trash would stay there
+    cluster.sftp("n2", "rm bank/d/large\n")
     bank = tmp_path / "bank"
     del files["first"]
     assert {str(path.relative_to(bank)): path.read_bytes() for path in bank.rglob("*") if path.is_file()} == files

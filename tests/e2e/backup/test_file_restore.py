@@ -61,6 +61,7 @@ def contents(top: Path) -> dict[Path, Any]:
 def test_a_removed_user_survives_the_sweep_a_killed_node_and_a_key_rotation(
     cluster: Cluster, lone: Cluster, tmp_path: Path
 ) -> None:
+    cluster.switch_off_trash()
     one, two, three = cluster.names
     tree = tmp_path / "tree"
     (tree / "empty directory").mkdir(parents=True)
@@ -109,6 +110,7 @@ def test_a_removed_user_survives_the_sweep_a_killed_node_and_a_key_rotation(
 
 
 def test_unrestorable_files_are_reported_and_the_rest_are_restored(lone: Cluster, tmp_path: Path) -> None:
+    lone.switch_off_trash()
     (node,) = lone.names
     good = {name: os.urandom(100_000) for name in ("missing", "flipped", "fine", "other")}
     for name, content in (good | {"junk": b"junk"}).items():

@@ -36,6 +36,7 @@ def pack_puts(proxy) -> int:
 
 @pytest.mark.timings({"features.backup.batches.BATCHES_AT_ONCE": 1})
 def test_a_run_keeps_deleted_content_from_the_sweep(cluster, s3_proxy, tmp_path):
+    cluster.switch_off_trash()
     backups = Backups(cluster, tmp_path)
     backups.add(s3_proxy.target(locked=True), "--append-only")
     s3_proxy.page_size = 3

@@ -87,6 +87,7 @@ def test_a_session_on_a_member_with_a_hung_disk_stops_counting_toward_a_limit(
 
 @pytest.mark.timings(FAST_SWEEP)
 def test_a_hung_disk_is_reported_everywhere_and_does_not_keep_space_in_use(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.switch_off_trash()
     leader = cluster.leader()
     hung, other = (name for name in cluster.names if name != leader)
     (tmp_path / "big").write_bytes(os.urandom(4 << 20))

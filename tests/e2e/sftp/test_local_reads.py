@@ -98,6 +98,7 @@ def test_copy_data_and_fsetstat_accept_an_open_that_is_not_recorded_yet(leased: 
 
 
 def test_a_replaced_file_outlives_the_sweep_while_it_is_open(leased: Cluster) -> None:
+    leased.switch_off_trash()
     old = os.urandom(2_500_000)
     with session(leased) as one:
         sftp = one.sftp

@@ -1,4 +1,4 @@
-"""What was replaced or removed is gone from the disks of all nodes soon after."""
+"""Without a trash, what was replaced or removed is gone from the disks of all nodes soon after."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ def wait_as_promised(what: str, condition: Callable[[], bool]) -> None:
 
 @pytest.mark.soak
 def test_space_is_reclaimed_on_every_node_within_two_minutes(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.switch_off_trash()
     one, two, _ = cluster.names
     before = max(on_disk(cluster))
     kept = tmp_path / "kept"
@@ -48,6 +49,7 @@ def test_space_is_reclaimed_on_every_node_within_two_minutes(cluster: Cluster, t
 
 
 def test_space_reclamation_resumes_after_the_node_is_killed(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.switch_off_trash()
     one, two, _ = cluster.names
     before = max(on_disk(cluster))
     folder = tmp_path / "many"

@@ -30,6 +30,7 @@ MEMBERS = tuple(
     for i, name in enumerate(("n1", "n2", "n3"))
 )
 BOOTSTRAP = c.Bootstrap("test", "c0ffee", MEMBERS, "ssh-ed25519 AAAA host", b"sealed host", b"sealed ca")
+TRASH_OFF = c.ConfigSet(TRASH_KEY, "0")
 
 
 def open_machine(path: Path | str) -> Machine:
@@ -140,7 +141,7 @@ class World:
 
     def switch_off_trash(self) -> None:
         """From now on, deleting or overwriting a file frees its content, unless its tree has a trash of its own."""
-        self.ok(c.ConfigSet(TRASH_KEY, "0"))
+        self.ok(TRASH_OFF)
 
     def replayed(self) -> Machine:
         """Another member that has applied the same log. All entries after the first rise are in one batch."""

@@ -21,6 +21,7 @@ from raftmft.core.retention.commands import FileRestore, RetentionSet
 from raftmft.core.rules.actions.commands import EventAction
 from raftmft.core.rules.commands import EventRetry, RuleSet
 from raftmft.core.rules.registry import READ_HERE
+from tests.support.core.machine_world import TRASH_OFF
 
 USERS = ("plain", "kept", "ruled", "scanned")
 Step = Callable[[], object]
@@ -62,6 +63,8 @@ class Scenes:
         self.ok = ok
         self.store = store
         self.sessions = {}
+        if machine.settings.level >= RELEASE_0_5:
+            ok(TRASH_OFF)  # a trash would reference the content of every scene
         for user in USERS:
             ok(c.UserAdd(user))
             self.sessions[user] = ok(

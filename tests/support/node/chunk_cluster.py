@@ -50,7 +50,7 @@ from raftmft.store.format import Location
 from raftmft.wire.worker import names, reads, uploads
 from raftmft.wire.worker.chunks import OfferChunk, PutChunk
 from raftmft.wire.worker.routing import Routes
-from tests.support.core.machine_world import open_machine
+from tests.support.core.machine_world import TRASH_OFF, open_machine
 from tests.support.node.layouts import fixed_policy
 from tests.support.node.serving import CallbackEpoch, CallbackReplicator, responded, served
 from tests.support.suite.first_raise import share_raises
@@ -217,6 +217,7 @@ class Cluster:
         for member in self.members:
             await member.begin()
         self.append(c.FeatureRaise(LEVELS[-1].number))
+        self.append(TRASH_OFF)  # so that there is garbage to sweep
 
     def append(self, command: c.Command, later_ms: int = 0) -> int:
         """The command is committed."""
