@@ -44,7 +44,8 @@ class Site:
                 self.run("event", "drop", str(event["id"]))
         for rule in self.api.get("/api/v1/rules")["rules"]:
             self.api.call("DELETE", f"/api/v1/rules/{rule['name']}")
-        self.api.call("PUT", "/api/v1/config/rules.max_queue", {"value": ""})
+        for option in ("rules.max_queue", "trash.default_s"):
+            self.api.call("PUT", f"/api/v1/config/{option}", {"value": ""})
         self.api.call("DELETE", "/api/v1/users/demo")
         key = Path(self.cluster.about["users"][0]["key"] + ".pub").read_text().strip()
         self.api.call("POST", "/api/v1/users", {"name": "demo", "keys": [key]})
@@ -119,6 +120,7 @@ def site(node, tmp_path):
 
 
 def test_an_archived_file_is_sent_again_and_no_existing_file_is_touched(site):
+    site.cluster.switch_off_trash()
     site.rule("r", site.push, "move to=/demo/sent/")
     transfer = site.put({"a.part": b"first"}, "rename in/a.part in/a")
     assert "Action 1: push" in site.resend(transfer, "--dry-run") and len(site.events()) == 1
@@ -176,6 +178,7 @@ def test_an_encrypted_resend_fails_instead_of_waiting_if_the_name_is_taken(site,
 
 
 def test_resending_one_file_resends_its_whole_batch_with_the_marker_last(site):
+    site.cluster.switch_off_trash()
     site.rule(
         "r",
         "zip",

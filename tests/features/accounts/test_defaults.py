@@ -20,7 +20,9 @@ retention: {/robot: {expire_s: 1d}}
 async def test_previews_and_apply_name_the_accounts_that_would_be_locked_out(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     await cluster.apply_file(FILE)
-    of_trash, *of_factor = (await cluster.do("GET", "/impact/defaults-set?totp_required=true&trash_s=60"))["warnings"]
+    longer_trash = f"trash_s={30 * 86_400}"
+    preview = await cluster.do("GET", f"/impact/defaults-set?totp_required=true&{longer_trash}")
+    of_trash, *of_factor = preview["warnings"]
     assert of_factor[0].endswith(": ann, robot.") and "cannot enter codes: robot;" in of_factor[-1]
     assert of_trash.startswith("Files that expire in /robot ")
     planned = await cluster.apply_file("options: {login.totp_required: on}", dry_run=True)
