@@ -211,6 +211,11 @@ class MessageStore:
             and self._rows("SELECT 1 FROM as2_contents WHERE mark = ? AND withheld = '' LIMIT 1", _mark(EMPTY, digest))
         )
 
+    def carrying(self, ids: bytes, digest: str) -> list[int]:
+        """Returns the messages whose bodies have the file with these chunk ids or this digest, even if withheld."""
+        marks = (_mark(Manifest(0, 0, ids), one) for one in (digest, ""))
+        return [message for (message,) in self._rows("SELECT message FROM as2_contents WHERE mark IN (?, ?)", *marks)]
+
     def remaining_in(self, path: str) -> list[str]:
         """Returns a line for a preview if bodies outlive the files of a home or folder."""
         is_kept = self._rows(

@@ -4,7 +4,7 @@ A step deletes every reference to one content (fs/content_registry.py) that is n
 evidence of AS2 messages stays, because it has its own legal period. It is withheld from exports instead.
 
 To erase a path, apply PathErase, then FileErase for each row of `kept` and for the file, each until "again" is False.
-features/recalls/erasure.py finds these steps.
+features/recalls/erasure.py finds these steps, and `erase` in tests/support/core/recalls_world.py runs them all.
 """
 
 from __future__ import annotations

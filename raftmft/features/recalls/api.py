@@ -27,6 +27,7 @@ from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.impact import SHAPE, Impact
 from raftmft.node.config.view import ConfigView, read_view
+from raftmft.node.consequences.confirmation import Unconfirmed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.display import clipped
@@ -129,7 +130,7 @@ class RecallsApi:
         return await self._with_exposure(*await self._read(examine))
 
     async def _with_exposure(self, plan: RecallPlan, impact: Impact) -> Any:
-        exposure = await self._exposure(plan.of_kind(FILE))
+        exposure = await self._exposure([item for item in plan.items if item.kind == FILE or item.version])
         exposure.add_to(impact)
         return {**impact.document(), **exposure.document(), "fingerprint": plan.fingerprint}
 
@@ -158,8 +159,13 @@ class RecallsApi:
         if not (reason := fields.pop("reason").strip()):
             raise Rejected(Code.INVALID, "an erasure needs a reason, for the audit log")
         plan = await self._read(lambda view: make_plan(view, RecallRequest(**fields, erases=True)))
-        if not plan.refusal:
+        # A protected file is proposed so that the refusal is audited, and its protection may end before then.
+        try:
             call.confirmation.require(review_of(plan))
+        except Unconfirmed:
+            if plan.refusal:
+                raise Rejected(plan.refusal.code, plan.refusal.text) from None
+            raise
         execution = Execution(self._machine, self._node.epoch, self._node.inspector, plan, reason, call.actor)
         self._erasures[fields["path"]] = execution
         try:

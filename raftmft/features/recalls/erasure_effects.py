@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
+from raftmft.core.as2.messages import MessageStore
 from raftmft.core.erasure.marker import ERASED_WITHIN_S
 from raftmft.core.names import path_text
 from raftmft.core.recalls.queries import AT_ONCE
@@ -17,17 +18,19 @@ from raftmft.features.recalls.plan import RecallPlan
 from raftmft.node.config.impact import Amount, Impact, some_of
 from raftmft.node.consequences.confirmation import Consequence, ConsequenceKind, Review
 
-MAX_COPIES = 1000
-_IN = "IN (SELECT value FROM json_each(?{}))"
-_HAS_CONTENT = (
-    f"(size {_IN.format(1)} AND (hex(ids) {_IN.format(2)} OR {{}} {_IN.format(3)}) OR version {_IN.format(4)})"
+MAX_COPIES = 100
+"""More are named than in other lists, because the preview cannot be repeated after the erasure."""
+_IN = "IN (SELECT value FROM json_each(?))"
+_COPIES = (
+    f"SELECT {{key}} FROM {{table}} WHERE (size {_IN} AND (hex(ids) {_IN} OR digest {_IN}) OR version {_IN}) AND "
+    f"{{key}} NOT {_IN} LIMIT {MAX_COPIES + 1}"
 )
 
 
 def review_of(plan: RecallPlan) -> Review:
     """Returns what the administrator must confirm. Its token is valid for these very items."""
     what = f"version {plan.request.version} of " if plan.request.version else ""
-    text = f"Erases {what}{plan.source.text} permanently. No restore brings it back."
+    text = f"Erases {what}{plan.source.text} permanently. This cannot be undone."
     return Review([Consequence(ConsequenceKind.LOSS, text, (plan.fingerprint,))])
 
 
@@ -46,7 +49,9 @@ class ErasureEffects(Effects):
         if earlier := {file.path for file in kept if not plan.source.contains(file.path)}:
             impact.lines.append(f"That includes what is kept under earlier names: {some_of(earlier)}.")
         if uploads := {item.path for item in plan.of_kind(UNFINISHED)}:
-            impact.lines.append(f"Erases unfinished and uninspected uploads: {some_of(uploads)}.")
+            impact.lines.append(
+                f"Erases unfinished and uninspected uploads, and disconnects their senders: {some_of(uploads)}."
+            )
         if (
             plan.source.inode
             and not plan.request.version
@@ -59,7 +64,7 @@ class ErasureEffects(Effects):
         self._add_events(impact)
         impact.warnings += [*self._sessions(), *self._remaining(), *self._copies()]
         impact.lines += [
-            f"The content leaves all disks within {ERASED_WITHIN_S // 60} minutes, or when a stopped member returns.",
+            f"The content leaves the disks within {ERASED_WITHIN_S // 60} minutes; a stopped member must return first.",
             "Names, sizes and checksums remain in the audit log.",
         ]
         return impact
@@ -83,31 +88,33 @@ class ErasureEffects(Effects):
         """Reads all files of the cluster, because no index has their content."""
         view = self._view
         files = [file for file in self._files if file.size]
-        query = "SELECT hex(ids) FROM inodes WHERE id = ? UNION SELECT hex(ids) FROM kept WHERE version = ?"
-        content = (
-            json.dumps([file.size for file in files]),
-            json.dumps([ids for file in files for (ids,) in view.rows(query, file.inode, file.version)]),
-            json.dumps([file.digest for file in files if file.digest]),
-            json.dumps([item.version for item in self._plan.of_kind(PATH) if item.version]),
+        query = "SELECT ids FROM inodes WHERE id = ? UNION SELECT ids FROM kept WHERE version = ?"
+        contents = {(ids, file.digest) for file in files for (ids,) in view.rows(query, file.inode, file.version)}
+        wanted = (
+            [file.size for file in files],
+            [ids.hex().upper() for ids, _ in contents],
+            [digest for _, digest in contents if digest],
+            [item.version for item in self._plan.of_kind(PATH) if item.version],
         )
 
-        def others(table: str, key: str, erased: list[int], digest: str = "digest") -> list[int]:
-            condition = f"{_HAS_CONTENT.format(digest)} AND {key} NOT {_IN.format(5)} LIMIT {MAX_COPIES}"
-            rows = view.rows(f"SELECT {key} FROM {table} WHERE {condition}", *content, json.dumps(erased))
+        def others(table: str, key: str, erased: list[int]) -> list[int]:
+            rows = view.rows(_COPIES.format(table=table, key=key), *map(json.dumps, (*wanted, erased)))
             return [number for (number,) in rows]
 
         namespace = view.fs.namespace
-        copies = {
+        copies = [
             view.policies.path_of(namespace.tree_of(file)) + path_text(names)
             for file in others("inodes", "id", [file.inode for file in files])
             if (names := namespace.gate.path_of(file))
-        }
+        ]
         kept = others("kept", "version", [file.version for file in files if not file.inode])
-        copies.update(f"{item.path} (version {item.version})" for item in kept_items(view, kept))
+        copies += [f"{item.path} (version {item.version})" for item in kept_items(view, kept)]
         if copies:
-            yield f"These copies keep the content on disk until you erase them too: {some_of(copies)}."
-        if messages := others("as2_contents", "coalesce(message, 0)", [0], "NULL"):
+            named = ", ".join(copies[:MAX_COPIES]) + (" and more" if len(copies) > MAX_COPIES else "")
+            yield f"These copies keep the content on disk until you erase them too: {named}."
+        evidence = MessageStore(view.context)
+        if messages := {str(one) for ids, digest in contents for one in evidence.carrying(ids, digest)}:
             yield (
-                f"The evidence of AS2 messages ({some_of(map(str, messages))}) keeps the content on disk until it "
-                "expires, but exports no longer include it."
+                f"The evidence of AS2 messages ({some_of(messages)}) keeps the content on disk until it expires, but "
+                "exports no longer include it."
             )

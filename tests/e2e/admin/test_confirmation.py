@@ -95,3 +95,20 @@ def test_a_node_without_previews_runs_the_command_but_never_a_dry_run(node):
     impact.Preview(client, "table", dry_run=False).confirm("of a later version", "Continue?")
     with pytest.raises(RaftmftError, match="older version"):
         impact.Preview(client, "table", dry_run=True).confirm("of a later version", "Continue?")
+
+
+def test_an_erasure_needs_a_confirmation_and_names_the_snapshots_that_have_the_file(node, tmp_path):
+    folder_with_a_file(node, "scans", tmp_path)
+    (tmp_path / "pass").touch(0o600)
+    (tmp_path / "pass").write_text("a long passphrase of ours")
+    (tmp_path / "far").mkdir()
+    options = ("--passphrase-file", str(tmp_path / "pass"), "--schedule", "0 3 1 1 *", "--keep-last", "2")
+    node.run("backup", "target", "add", "far", str(tmp_path / "far"), *options)
+    node.run("backup", "run", "far")
+    erase = ("file", "erase", "/:scans/a", "--reason", "request 17")
+    assert b"add --yes" in node.run(*erase, check=False).stderr
+    code, shown = at_terminal(node, *erase, typed=b"n\n")
+    assert code == 130
+    assert "far still has the content in 1 snapshot" in shown and "-01-01, if backups run as scheduled" in shown
+    assert at_terminal(node, *erase, typed=b"y\n")[0] == 0
+    assert b"not even in the trash" in node.run(*erase, "--yes", check=False).stderr

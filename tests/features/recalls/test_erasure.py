@@ -6,9 +6,13 @@ from functools import partial
 import pytest
 
 from raftmft.core import commands as c
+from raftmft.core.as2.messages import IN, RECALLED
+from raftmft.core.as2.profiles import Identity, Partner, ProfileCertificate
+from raftmft.core.as2.proofs import Proof
 from raftmft.core.backup.targets import TargetSettings
 from raftmft.core.fs.commands import ResumableSpec
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import NO_TRASH
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.features.recalls import api
 from raftmft.node.consequences.confirmation import Unconfirmed
@@ -16,7 +20,7 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.schedules import run_after
 from raftmft.repository.generations import Keep, choose, expiry_ms
 from tests.support.core import inspections
-from tests.support.core.machine_world import path
+from tests.support.core.machine_world import content, path
 
 pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 DAY_MS = 86_400_000
@@ -104,17 +108,20 @@ async def test_the_trash_of_a_removed_user_is_erased_apart_from_a_later_namesake
 
 
 async def test_events_downloads_and_tombstones_are_erased_even_if_their_file_is_gone(site):
-    site.ok(c.ConfigSet("trash.default_s", "0"))
-    site.now_ms += 8 * DAY_MS
+    site.policy(trash_s=NO_TRASH)
     site.rule(steps=3)
     site.send("f/a", 11)
+    site.fetch("f/a")
     site.read("f/a", site.bob)
     site.convert(1, "/:g/converted", 12)
     site.ok(c.EventsHold((1,), "it is wrong"))
     site.ok(c.Remove(site.ann, path("f/a")))
     site.send("f/b", 13)
     site.act(site.machine.events.page()[0].id, "delete")
-    assert "Drops the unfinished event 1 of rule r" in await preview_text(site, "/:f", recursive=True)
+    assert not site.machine.tombstones.is_empty()
+    text = await preview_text(site, "/:f", recursive=True)
+    assert "Drops the unfinished event 1 of rule r" in text
+    assert "Already downloaded by ann" in text
     await site.erase("/:f", recursive=True)
     assert (site.events(), referenced(site)) == ([], [12])
 
@@ -202,6 +209,32 @@ async def test_a_protected_file_or_trash_entry_refuses_everything_and_that_is_au
     assert (await site.preview("/:f", "erase", recursive=True))["refusal"] == str(refused.value)
     assert site.last()["outcome"].startswith("refused FileErase")
     assert referenced(site) == [11, 12]
+
+
+async def test_nothing_is_erased_unconfirmed_if_a_predicted_protection_has_just_ended(site):
+    site.policy(write_once_s=60)
+    site.send("f/a")
+    site.now_ms += 61_000
+    with pytest.raises(Rejected, match="write-once"):
+        await site.erase("/:f/a", answer="")
+    assert referenced(site) == [10]
+
+
+async def test_as2_evidence_is_named_and_withheld(site):
+    site.do("set user ann", protocols="sftp,as2")
+    site.ok(c.As2ProfileSet("identity", "us", Identity("us", 0, "US").spec()))
+    partner = Partner("acme", 0, "ACME", (ProfileCertificate("dGhlaXJz"),), identity="us", user="ann", directory="/f")
+    site.ok(c.As2ProfileSet("partner", "acme", partner.spec()))
+    login = ("id-n1", site.machine.members.epoch("id-n1"), "ann", "192.0.2.1:1", "partner")
+    credential = site.machine.users.get("ann").credential
+    session = site.ok(c.ProtocolLogin(*login, credential, protocol="as2", source="as2:acme"))["session"]
+    arrival = c.Arrival("US", "ACME", "1@acme", "mic", "a.edi", "sha256", Proof(b"head", b"theirs", b"sig"), False)
+    site.ok(c.As2Receive(session, arrival, content(10), b"", "d", content(7, 2), True, site.placement, None, None))
+    messages = site.machine.as2.messages
+    message = messages.find(IN, "US", "ACME", "1@acme")
+    assert f"AS2 messages ({message.id}) keeps the content" in await preview_text(site, "/:f/a.edi")
+    await site.erase("/:f/a.edi")
+    assert (messages.body_of(message).withheld, referenced(site)) == (RECALLED, [7])
 
 
 async def test_a_hold_in_an_earlier_tree_keeps_only_the_trash_there(site):

@@ -89,3 +89,22 @@ def test_a_selection_is_moved_and_only_an_explicit_restore_brings_removed_files_
     assert cluster.sftp("n1", "ls new/a\n", check=False).returncode
     cluster.run("file", "restore", "/demo/new", "--all", "--removed")
     cluster.sftp("n1", "ls new/a\nls new/d/b\n")
+
+
+def test_a_directory_and_a_trash_entry_are_erased(page, cluster, local, tmp_path):
+    cluster.sftp("n1", f"mkdir 4711\nput {local} 4711/a\nput {local} 4711/a\nget 4711/a {tmp_path}/got\n")
+    cluster.sftp("n1", f"put {local} copy\nrm copy\n")
+    wait_for("the download", lambda: previews(cluster, "/demo/4711/a")[0]["downloads"])
+    visit(page, "files?path=/demo")
+    dialog = begin(page, "Erase: 4711")
+    for part in ("Erases 1 former version", "/demo/copy (version", "Already downloaded by demo", "audit log"):
+        expect(dialog).to_contain_text(part)
+    dialog.get_by_label("Reason").fill("request 17")
+    assert faults(page) == []
+    dialog.get_by_role("button", name="Erase permanently").click()
+    expect(dialog).to_contain_text("/demo/4711 is erased.")
+    page.keyboard.press("Escape")
+    visit(page, "files?path=/demo&view=trash")
+    dialog = begin(page, "Erase: /demo/copy", {"Reason": "request 17"})
+    dialog.get_by_role("button", name="Erase permanently").click()
+    expect(dialog).to_contain_text("of /demo/copy is erased.")

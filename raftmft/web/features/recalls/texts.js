@@ -7,7 +7,7 @@ const remove = action("Remove", "Users can no longer see, download or restore wh
 const move = action("Move", "Nothing is replaced at the destination. Its quota and inspection apply, but no other "
   + "rule runs.", { hints });
 
-const erase = action("Erase", "This cannot be undone. The lines below say what is erased, and what remains.", {
+const erase = action("Erase", "The lines below say what is erased, and what remains.", {
   submit: "Erase permanently", hints: { reason: "It stays in the audit log, so avoid personal data." } });
 
 export const TEXTS = {
