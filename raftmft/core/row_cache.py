@@ -37,6 +37,7 @@ USUALLY_EMPTY = (
     "visitor_sessions",
     "guesses",
     "unrenamed",
+    "totp",
 )
 """The tables for which `may_have_rows` can be False."""
 

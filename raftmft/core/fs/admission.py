@@ -268,13 +268,14 @@ class Batch:
         """The tree of each new name, and the time at which it was added."""
         self.names: dict[tuple[int, bytes], tuple[int, bytes, int, int]] = {}
 
-    def accepts(self, tree: int) -> bool:
-        """Returns whether retention needs to know no more of a tree's new files than their names."""
-        return tree in self._trees or not self._gate.policies.for_files(tree).is_watched
+    def admit(self, version: Version, quota_of: Callable[[int], Quota]) -> Space | None:
+        """Returns what the batch needs in the version's tree if it is added, or None if retention watches that tree.
 
-    def admit(self, version: Version, quota_of: Callable[[int], Quota]) -> Space:
-        """Returns what the batch needs in the version's tree if it is added. Raises Refuse."""
+        Raises Refuse.
+        """
         tree = version.tree
+        if tree not in self._trees and self._gate.policies.for_files(tree).is_watched:
+            return None
         quota, size, files = self._trees[tree][:3] if tree in self._trees else (quota_of(tree), 0, 0)
         space = Space(quota, size + version.content.size, files + 1)
         self._admission.admit(version, space)

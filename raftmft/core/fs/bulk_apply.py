@@ -86,6 +86,7 @@ class NewFiles:
         self._is_followed = is_followed
         self._batch = Batch(self._state, fs.namespace)
         self._directories: dict[int, tuple[int, int]] = {}
+        """The time in milliseconds and the ID of each directory that has got a file."""
 
     def admit(self, command: PutFile) -> tuple[Principal, EntryLocation, Version, Space] | None:
         """See Series."""
@@ -107,14 +108,13 @@ class NewFiles:
         place = namespace.place(principal.user, parent, name)
         if not place.rights or (may_have_rows["partials"] and self._has_partial(principal, place, key)):
             return None
-        if not self._batch.accepts(place.tree):
-            return None
         if may_have_rows["attempts"] and self._settings.level >= RELEASE_0_5 and self._uploads.attempts.has_any(*key):
             return None
         version = version_of(
             command, principal, VersionSource(origins.UPLOAD, principal.user, state.index), place, target
         )
-        return principal, place, version, self._batch.admit(version, partial(namespace.quota, principal))
+        space = self._batch.admit(version, partial(namespace.quota, principal))
+        return (principal, place, version, space) if space else None
 
     def _has_partial(self, principal: Principal, place: EntryLocation, key: tuple[int, bytes]) -> bool:
         if not place.label:
@@ -163,7 +163,7 @@ class NewFiles:
                 is_fresh=place.rights != ALL,
             )
         self._batch.add(target.parent, version, space)
-        self._directories[target.parent] = (self._state.now_s, target.parent)
+        self._directories[target.parent] = (self._state.now_ms, target.parent)
         return {}
 
     def flush(self) -> None:
@@ -171,6 +171,6 @@ class NewFiles:
         if self._directories:
             self._batch.flush()
             self._state.db.executemany(
-                "UPDATE inodes SET mtime = ?1, ctime = ?1 WHERE id = ?2", self._directories.values()
+                "UPDATE inodes SET mtime = ?1 / 1000, ctime = ?1 / 1000 WHERE id = ?2", self._directories.values()
             )
             self._directories = {}

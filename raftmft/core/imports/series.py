@@ -28,8 +28,6 @@ class ImportedFiles:
             return None
         if entry.tree != self._tree:
             self.flush()
-            if not self._batch.accepts(entry.tree):
-                return None
             self._tree = entry.tree
         plan = self._imports.plan(entry)
         if plan.result != NEW or plan.missing or (plan.parent, entry.path[-1]) in self._batch.names:
@@ -37,7 +35,7 @@ class ImportedFiles:
         self._imports.check_idle(plan, entry.path[-1])
         version = version_of(entry, plan)
         space = self._batch.admit(version, self._imports.quota)
-        return (plan, version, space) if self._imports.case_of(entry) is None else None
+        return (plan, version, space) if space and self._imports.case_of(entry) is None else None
 
     def add(self, entry: ImportEntry, admitted: tuple[ImportEntryPlan, Version, Space]) -> dict[str, Any]:
         """See Series."""

@@ -28,7 +28,8 @@ SETUPS = {
     "drop box": lambda world: world.limit("list,write"),
     "revoked": lambda world: world.limit("list,read"),
     "quota": lambda world: world.ok(c.UserSet("ann", quota_bytes=700)),
-    "retention": lambda world: world.policy(trash_s=60),
+    "retention": lambda world: world.policy(versions=1),
+    "no trash": lambda world: world.switch_off_trash(),
     "rule": lambda world: world.rule(on=["upload", "download"]),
     "partial uploads": lambda world: [
         world.checkpoint(world.ann, world.begin(world.ann, name)["upload"], 5) for name in NAMES[::3]

@@ -176,6 +176,8 @@ class Totp:
 
         Raises Refuse if the login must not proceed.
         """
+        if not step and not self._state.cache.may_have_rows["totp"]:
+            return
         row = self._state.db.execute("SELECT step FROM totp WHERE uid = ? AND sealed <> x''", (uid,)).fetchone()
         if row is None and not step:
             return
