@@ -175,8 +175,21 @@ def test_the_cache_is_bounded(ready: Any, monkeypatch: pytest.MonkeyPatch) -> No
     assert 0 < len(world.machine._state.cache.directories) <= 2
 
 
-def test_a_small_file_takes_few_statements_and_compiles_none_again(ready: Any) -> None:
+@pytest.mark.parametrize(
+    ("has_trash", "expected"),
+    [
+        (False, {"PutFile": 11, "SetStat": 9, "OpenRead": 8, "ReadReport": 8, "Rename": 13, "Remove": 15}),
+        (True, {"PutFile": 12, "SetStat": 13, "OpenRead": 8, "ReadReport": 8, "Rename": 21, "Remove": 28}),
+    ],
+)
+def test_a_small_file_takes_few_statements_and_compiles_none_again(
+    ready: Any, has_trash: bool, expected: dict[str, int]
+) -> None:
     world, session = ready
+    if not has_trash:
+        world.switch_off_trash()
+        for tree in world.machine.retention.policies.trees():
+            world.ok(c.RetentionStep(tree))
     statements: list[str] = []
     compiled: list[int] = []
     counts: dict[str, int] = {}
@@ -203,4 +216,4 @@ def test_a_small_file_takes_few_statements_and_compiles_none_again(ready: Any) -
         apply(c.Rename(session, path(name), path("d/renamed")))
         apply(c.Remove(session, path("d/renamed")))
     assert not compiled
-    assert counts == {"PutFile": 11, "SetStat": 9, "OpenRead": 8, "ReadReport": 8, "Rename": 13, "Remove": 15}
+    assert counts == expected
