@@ -12,7 +12,7 @@ are two *rounds*. The second begins when all members have confirmed the first, a
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 
 from raftmft.core.command import Handlers
 from raftmft.core.members.commands import ErasureConfirm
@@ -27,16 +27,16 @@ _KEY = "erasure"
 
 @dataclass(slots=True)
 class Erasure:
-    """The current round of the erasure at the Raft index `erased`. It began at `index`, at the time `began_ms`.
+    """The latest erasure. `confirmed` has the members that have confirmed its current round.
 
-    `waiting_since_ms` has the members that had not confirmed the previous erasure by then.
+    `waiting_since_ms` has the members that had not confirmed an earlier erasure by then.
     """
 
-    erased: int
     index: int
-    began_ms: int
-    confirmed: list[str]
+    erased_ms: int
     waiting_since_ms: dict[str, int]
+    confirmed: list[str]
+    is_last_round: bool = False
 
 
 class ErasureMarker:
@@ -50,44 +50,42 @@ class ErasureMarker:
 
     def mark(self) -> None:
         """Records that the current entry has removed references to content that must leave all disks."""
-        self._begin_round(erased=self._state.index)
+        self._store(Erasure(self._state.index, self._state.stamp_ms, self.unconfirmed(), confirmed=[]))
 
     def unconfirmed(self) -> dict[str, int]:
         """Returns the ids of the members that may still store erased content, each with the time since when."""
         if (erasure := self._load()) is None:
             return {}
-        return {
-            member.id: erasure.waiting_since_ms.get(member.id, erasure.began_ms)
-            for member in self._members.list()
-            if member.id not in erasure.confirmed
-        }
+        return {member: erasure.waiting_since_ms.get(member, erasure.erased_ms) for member in self._missing(erasure)}
 
     def due(self, member: str) -> Erasure | None:
-        """Returns the round that the member has to confirm, if any."""
+        """Returns the erasure if the member has yet to confirm its current round."""
         erasure = self._load()
         return None if erasure is None or member in erasure.confirmed else erasure
 
-    def _begin_round(self, erased: int) -> None:
-        self._store(Erasure(erased, self._state.index, self._state.stamp_ms, [], self.unconfirmed()))
-
     def _confirm(self, command: ErasureConfirm) -> NoValue:
-        if (erasure := self._load()) is None:
+        if (erasure := self.due(command.member)) is None:
             return {}
         erasure.waiting_since_ms.pop(command.member, None)
-        if command.index >= erasure.index:
+        if (command.index, command.is_last_round) == (erasure.index, erasure.is_last_round):
             erasure.confirmed.append(command.member)
-        self._store(erasure)
-        if self.unconfirmed():
-            return {}
-        if erasure.index == erasure.erased:
-            self._begin_round(erasure.erased)
-        else:
+        if erasure.is_last_round and not self._missing(erasure):
             self._settings.put(_KEY, "")
+        else:
+            self._store(erasure)
         return {}
 
+    def _missing(self, erasure: Erasure) -> list[str]:
+        return [member.id for member in self._members.list() if member.id not in erasure.confirmed]
+
     def _load(self) -> Erasure | None:
-        stored = self._settings.get(_KEY, "")
-        return Erasure(**json.loads(stored)) if stored else None
+        if not (stored := self._settings.get(_KEY, "")):
+            return None
+        erasure = Erasure(**json.loads(stored))
+        if erasure.is_last_round or self._missing(erasure):
+            return erasure
+        # This is decided here, because the removal of a member can also end the first round.
+        return replace(erasure, confirmed=[], is_last_round=True)
 
     def _store(self, erasure: Erasure) -> None:
         self._settings.put(_KEY, json.dumps(asdict(erasure), sort_keys=True))

@@ -374,7 +374,8 @@ class RsaKeyAdd(TypedCommand[NoValue]):
 
 @command(1330, RELEASE_0_7, Frees.NEVER)
 class ErasureConfirm(TypedCommand[NoValue]):
-    """Confirms that erased content has left a member's disks. `index` identifies the round (erasure/marker.py)."""
+    """Confirms that the content that was erased up to a Raft index has left a member's disks (erasure/marker.py)."""
 
     member: str
     index: int
+    is_last_round: bool

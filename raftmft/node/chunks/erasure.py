@@ -84,7 +84,7 @@ class DiskEraser:
             await self._wait(f"the reference counts: {obstacle}")
 
     async def _run_round(self, erasure: Erasure) -> None:
-        while not await self._drop_log(erasure.erased):
+        while not await self._drop_log(erasure.index):
             await self._wait("a lagging member, or for copies of the small files in the Raft log")
         await self._await_sweep()
         while former := await trio.to_thread.run_sync(kept_members, self._data_dir):
@@ -93,7 +93,7 @@ class DiskEraser:
         while obstacles := await self._wipe(segments):
             segments = set(obstacles)
             await self._wait(f"the segment {min(segments)}: {obstacles[min(segments)]}")
-        await self._epoch.value(ErasureConfirm(self._me, erasure.index))
+        await self._epoch.value(ErasureConfirm(self._me, erasure.index, erasure.is_last_round))
         self._waited_s = 0.0
 
     async def _wait(self, reason: str) -> None:
@@ -103,7 +103,7 @@ class DiskEraser:
             return
         note_error(RaftmftError(f"waiting for {reason}"))
         if latest := self._marker.due(self._me):
-            await self._drop_log(latest.erased)
+            await self._drop_log(latest.index)
         unclean = await trio.to_thread.run_sync(self._storage.index.unclean_segments)
         await self._wipe(set(filter(self._storage.index.garbage_bytes, unclean)))
         await trio.sleep(DELAYED_S)

@@ -335,3 +335,66 @@ async def test_the_start_stores_the_chunks_of_the_entries_that_its_repair_drops(
     with closing(SegmentStore(witness.folder / "store", "node", 1 << 20)) as store:
         LogOpener(data_dir_in(witness.folder), lambda: nullcontext(store)).open().close()
         assert all(store.find(chunk_id) for chunk_id in files)
+
+
+# --- erasure ---------------------------------------------------------------------------------------------------------
+def scrubber_of(member):
+    return LogScrubber(
+        member.journal,
+        member.driver,
+        member.logged,
+        member.snapshotter.save,
+        lambda: 0,
+        lambda: True,
+        member.folder / "damaged",
+    )
+
+
+def files_with(member, data):
+    return [path.name for path in member.folder.rglob("*") if path.is_file() and data in path.read_bytes()]
+
+
+async def is_dropped(member, index, limit=None):
+    """Takes the three steps of dropping the log through `index`."""
+    for _ in range(3):
+        is_done = await scrubber_of(member).drop_through(index, limit or member.state.applied)
+        await member.ok(c.NoOp())  # the journal has written its next batch
+    return is_done
+
+
+async def test_dropping_the_log_also_deletes_its_anchor_and_damaged_copies(owner):
+    async with owner.running():
+        await owner.confirm()
+        before = owner.state.applied
+        await owner.put(b"a", b"erased content")
+        erased = owner.state.applied
+        await owner.put(b"b", b"other content")
+        assert await scrubber_of(owner).write_anchor(before)
+        (owner.folder / "damaged").mkdir()
+        (owner.folder / "damaged" / "1.damaged-journal.00000001").write_bytes(b"erased content")
+        assert len(files_with(owner, b"erased content")) == 3
+        assert await is_dropped(owner, erased)
+        assert not files_with(owner, b"erased content")
+    async with owner.running():
+        assert b"other content" in dict(owner.store.chunks).values()
+
+
+async def test_the_log_is_not_dropped_while_it_has_the_only_copy_of_a_file(witness):
+    async with witness.running():
+        await witness.confirm()
+        await witness.put(b"a", b"only copy")
+        index = witness.state.applied
+        assert not await is_dropped(witness, index)
+        assert files_with(witness, b"only copy")
+        await witness.confirm()
+        assert await is_dropped(witness, index)
+        assert not files_with(witness, b"only copy")
+
+
+async def test_the_log_is_not_dropped_while_a_follower_needs_it(owner):
+    async with owner.running():
+        await owner.confirm()
+        await owner.put(b"a", b"content")
+        index = owner.state.applied
+        assert not await is_dropped(owner, index, limit=index - 1)
+        assert owner.journal.base_index < index

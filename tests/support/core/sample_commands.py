@@ -269,7 +269,7 @@ FULL: dict[type[c.Command], c.Command] = {
         c.PushHandOver(1, 0, "n1", "n2"),
         c.LocalFailureReport("s", "n1", "e", "k", "d", 1, True),
         c.LocalFailureEnd("s", "n1", True),
-        c.ErasureConfirm("n1", 5),
+        c.ErasureConfirm("n1", 5, True),
         c.LocalFailuresIgnore("n1", ("s",), True, "root"),
         c.DestinationReport("d", "broken", 1, "e", "m", 2, 3, True),
         c.EventsRoute("m", (1,), "h"),
