@@ -9,7 +9,8 @@ const UNKNOWN_REQUEST = "The server does not support this request. If it is bein
 
 /** `[code, pattern, text]`: the first line whose code and pattern match an error gives its text. */
 const TEXTS = [
-  ["exists", /exists$/, "A file or folder with this name already exists."],
+  ["exists", /exists$|^the target exists/, "A file or folder with this name already exists."],
+  ["not_found", /is not a directory$/, "A file has the name of one of the folders in this path."],
   ["permission", /^no grant gives|^the user is read-only/, "You do not have permission to do this here."],
   ["retention", /legal hold/, "This file is under a legal hold, so it cannot be changed or deleted."],
   ["retention", /write-once/, "Files in this folder cannot be changed or deleted."],

@@ -7,6 +7,7 @@ import { html, useEffect, useState } from "./shared/preact.js";
 
 const TOAST_MS = 8000;
 const DATES = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const EXACT_DATES = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 const ICONS = {
   more: "M2.5 8a.5 .5 0 1 0 0-.01M7.5 8a.5 .5 0 1 0 0-.01M12.5 8a.5 .5 0 1 0 0-.01",
   trash: "M2.5 4h11M6 4v-2h4v2M3.8 4l.7 10h7l.7-10M6.7 6.5v5M9.3 6.5v5",
@@ -29,10 +30,11 @@ export const icon = (name) => (ICONS[name]
 /** Shows untrusted text, such as a file name. Its control characters are escaped, and cannot reorder other text. */
 export const text = (value) => html`<bdi>${plain(String(value ?? ""))}</bdi>`;
 
-/** Shows a time in the browser's language and time zone. */
-export function when(time) {
+/** Shows a time in the browser's language and time zone. `isExact` adds the seconds. */
+export function when(time, isExact = false) {
   const date = new Date(time ?? NaN);
-  return Number.isNaN(date.getTime()) ? null : html`<time datetime=${time}>${DATES.format(date)}</time>`;
+  const format = isExact ? EXACT_DATES : DATES;
+  return Number.isNaN(date.getTime()) ? null : html`<time datetime=${time}>${format.format(date)}</time>`;
 }
 
 /** Shows an Error or a message, if there is one. */

@@ -34,6 +34,7 @@ from raftmft.core.identity.access.fields import (
     needs_level_7,
     told,
 )
+from raftmft.core.identity.access.past_views import PastViews
 from raftmft.core.identity.commands import Arrange, PasswordChange
 from raftmft.core.identity.import_records import IMPORT, apply_import
 from raftmft.core.identity.managers import Managers
@@ -82,6 +83,7 @@ class ConfigChanges:
         self._set_option = set_option
         self._audit = audit
         self._catalog = namespace.profiles.catalog
+        self._past_views = PastViews(namespace.profiles)
         self._removal = removal
         self._ended: list[int] = []
         self.sign_out_unenrolled: Callable[[str, str], list[int]] = lambda kind, name: []
@@ -310,6 +312,7 @@ class ConfigChanges:
             self._ended += self.sign_out_unenrolled(kind, name)
 
     def _set_groups(self, user: str, groups: list[str]) -> None:
+        self._past_views.keep_groups(USER, user, self._state.index)
         self._state.db.execute("DELETE FROM memberships WHERE user = ?", (user,))
         for group in groups:
             self._catalog.require(GROUP, group)
@@ -317,6 +320,7 @@ class ConfigChanges:
 
     def _set_grants(self, kind: str, name: str, grants: list[Fields]) -> None:
         confirmed = confirmed_grants.confirmed(self._catalog, kind, name)
+        self._past_views.keep_grants(kind, name, self._state.index)
         self._state.db.execute("DELETE FROM grants WHERE kind = ? AND name = ?", (kind, name))
         for grant in grants:
             self._catalog.require(FOLDER, grant["folder"])
@@ -354,6 +358,8 @@ class ConfigChanges:
             db.execute("DELETE FROM grants WHERE folder = ?", (name,))
             db.execute("DELETE FROM folders WHERE name = ?", (name,))
         if kind == GROUP:
+            self._past_views.keep_groups(GROUP, name, self._state.index)
+            self._past_views.keep_grants(GROUP, name, self._state.index)
             db.execute("DELETE FROM memberships WHERE of_group = ?", (name,))
         terms = self._catalog.terms(kind, name)
         for table in ("grants", "terms"):

@@ -252,6 +252,18 @@ _WITHDRAWALS = (
     "USING (uid, fingerprint) JOIN users USING (uid) WHERE NOT is_imposed",
 )
 
+# See access/past_views.py. A row applied until the Raft index `until`. `holder` is a uid, or the name of a group.
+_PAST_VIEWS = (
+    """CREATE TABLE past_groups (
+        uid INTEGER NOT NULL, until INTEGER NOT NULL, groups TEXT NOT NULL, PRIMARY KEY (uid, until)) WITHOUT ROWID""",
+    """CREATE TABLE past_grants (
+        holder NOT NULL, until INTEGER NOT NULL, grants TEXT NOT NULL, PRIMARY KEY (holder, until)) WITHOUT ROWID""",
+    "CREATE INDEX past_groups_by_end ON past_groups (until)",
+    "CREATE INDEX past_grants_by_end ON past_grants (until)",
+    "CREATE TRIGGER past_views_removed AFTER DELETE ON users BEGIN "
+    "DELETE FROM past_groups WHERE uid = old.uid; DELETE FROM past_grants WHERE holder = old.uid; END",
+)
+
 LAYOUTS = {
     BASELINE: Layout(
         _LEVEL_1,
@@ -337,7 +349,11 @@ LAYOUTS = {
         ],
     ),
     RELEASE_0_7: Layout(
-        (*_CONFIRMED_GRANTS, _REQUIRED_GROUPS, *_WITHDRAWALS),
-        [Table("withdrawals", "name, field, item", is_configuration=False, is_rehearsed=True)],
+        (*_CONFIRMED_GRANTS, _REQUIRED_GROUPS, *_WITHDRAWALS, *_PAST_VIEWS),
+        [
+            Table("withdrawals", "name, field, item", is_configuration=False, is_rehearsed=True),
+            Table("past_groups", "uid, until", is_configuration=False, is_rehearsed=False),
+            Table("past_grants", "holder, until", is_configuration=False, is_rehearsed=False),
+        ],
     ),
 }

@@ -17,7 +17,7 @@ const PARALLEL_REQUESTS = 3;
 const MAX_LISTED_FAILURES = 5;
 const MAX_LISTED_FOLDERS = 200;
 
-const described = (entries) => (entries.length === 1 ? `“${entries[0].name}”` : counted(entries.length, "item"));
+export const described = (entries) => (entries.length === 1 ? `“${entries[0].name}”` : counted(entries.length, "item"));
 const move = (from, to) => api("POST", `${fileUrl("", from)}?action=move&to=${to}`);
 
 export function NewFolderDialog({ folder, onClose }) {
@@ -53,9 +53,9 @@ export function RenameDialog({ folder, entry, onClose }) {
 
 /**
  * Applies a request to many entries. `run(request, done)` returns whether all have succeeded, and then shows the
- * message `done`. Another `run` repeats only the others. Closing the dialog stops after the requests in progress.
+ * message `done()`. Another `run` repeats only the others. Closing the dialog stops after the requests in progress.
  */
-function useBatch(folder, entries) {
+export function useBatch(folder, entries) {
   const [batch] = useState({ left: new Set(entries), isStopped: false });
   const [{ isRunning, failures = [] }, setState] = useState({});
   useLayoutEffect(() => () => void (batch.isStopped = true), []); // useEffect would stop only after the next paint
@@ -79,13 +79,15 @@ function useBatch(folder, entries) {
     await Promise.all(Array.from({ length: PARALLEL_REQUESTS }, work));
     folder.reload();
     setState({ failures: failed });
-    if (!batch.left.size) toast(done);
+    if (!batch.left.size) toast(done());
     return !batch.left.size && !batch.isStopped;
   }
 
   const progress = `${number(entries.length - batch.left.size)} of ${number(entries.length)} done`;
   const status = html`
-    ${entries.length > 1 && (isRunning || failures.length > 0) && html`<p class="note">${progress}</p>`}
+    ${entries.length > 1 && (isRunning || failures.length > 0) && html`
+      <progress aria-label="Progress" max=${entries.length} value=${entries.length - batch.left.size} />
+      <p class="note">${progress}</p>`}
     ${failures.length > 0 && html`
       <div role="alert" class="notice bad">
         ${failures.slice(0, MAX_LISTED_FAILURES).map(({ entry, error }) => html`
@@ -93,7 +95,7 @@ function useBatch(folder, entries) {
         ${failures.length > MAX_LISTED_FAILURES && html`
           <p>${number(failures.length - MAX_LISTED_FAILURES)} more failed.</p>`}
       </div>`}`;
-  return { run, status };
+  return { run, status, isRunning };
 }
 
 export function DeleteDialog({ folder, entries, onClose }) {
@@ -103,7 +105,7 @@ export function DeleteDialog({ folder, entries, onClose }) {
   const { message, ...button } = useDeletion(where, entries);
   return html`
     <${FormDialog} title="Delete ${described(entries)}?" danger ...${button} onClose=${onClose}
-      onSubmit=${() => run(remove, `Deleted ${described(entries)}.`)}>
+      onSubmit=${() => run(remove, () => `Deleted ${described(entries)}.`)}>
       <p role="status">${message}</p>
       ${status}
     <//>`;
@@ -164,7 +166,7 @@ export function MoveDialog({ folder, entries, rootName, isPrivate, onClose }) {
   const excluded = useMemo(() => new Set(entries.map((entry) => entry.path)), []);
   const { run, status } = useBatch(folder, entries);
   const submit = () => run((entry) => move(entry.path, child(path, lastSegment(entry.path))),
-                           `Moved ${described(entries)} to “${path === "/" ? rootName : nameOf(path)}”.`);
+    () => `Moved ${described(entries)} to “${path === "/" ? rootName : nameOf(path)}”.`);
   return html`
     <${FormDialog} title="Move ${described(entries)}" submit="Move here" onSubmit=${submit} onClose=${onClose}
       disabled=${path === folder.path || !listing.value || readers.isLoading}>

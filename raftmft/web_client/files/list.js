@@ -88,11 +88,59 @@ function countText({ entries, isLoading, isComplete }, shown, filter) {
   const all = counted(entries.length, "item");
   const count = filter ? `${number(shown.length)} of ${all}` : all;
   if (isLoading) return `${count}, loading more…`;
-  return isComplete ? count : `${count}. The folder contains more than this page can show.`;
+  return isComplete ? count : `${count}. There are more than this page can show.`;
 }
 
 const pathsOf = (entries) => entries.map((entry) => entry.path);
 let lastOrder = { key: "name", isDescending: false };
+
+/**
+ * The filter, the selection and the table of a `listing`, which has `entries`, `isLoading` and `isComplete`.
+ * `itemsFor(entries)` returns the items of a `Menu`, and `searchPath` is the folder that Enter searches, if any.
+ * `name` is the initial filter. The other properties are those of `FileTable`.
+ */
+export function EntryList({ listing, itemsFor, hasMenus = true, searchPath, name = "", ...table }) {
+  const { entries } = listing;
+  const [filter, setFilter] = useState(name);
+  const [marked, setMarked] = useState(new Set());
+  const [menu, setMenu] = useState();
+  useEffect(() => { // a later file with the name of a deleted one must not be selected
+    setMarked((last) => (last.size ? new Set(pathsOf(entries).filter((each) => last.has(each))) : last));
+  }, [entries]);
+  const shown = useMemo(() => filtered(entries, filter), [entries, filter]);
+  // An action never applies to an entry that the filter hides.
+  const chosen = useMemo(() => (marked.size ? shown.filter((entry) => marked.has(entry.path)) : []), [shown, marked]);
+  const selected = useMemo(() => new Set(pathsOf(chosen)), [chosen]);
+
+  function select(some, isSelected) {
+    const next = new Set(marked);
+    for (const entry of some) next[isSelected ? "add" : "delete"](entry.path);
+    setMarked(next);
+  }
+
+  return html`
+    <div class="toolbar">
+      <${SearchField} path=${searchPath} value=${filter} onInput=${setFilter} />
+      <p role="status" class="note">
+        ${chosen.length ? `${number(chosen.length)} selected` : countText(listing, shown, filter)}
+      </p>
+      ${chosen.length > 0 && html`
+        <div class="buttons selection" role="group" aria-label="Actions for the selection">
+          ${itemsFor(chosen).filter((item) => !item.isOnlyInMenu).map((item) => html`
+            <button key=${item.icon} class=${item.danger ? "danger" : ""} onClick=${item.run}>
+              ${icon(item.icon)}<span>${item.label}</span>
+            </button>`)}
+          ${iconButton("bad", "Clear the selection", () => setMarked(new Set()))}
+        </div>`}
+    </div>
+    ${shown.length ? html`
+      <${FileTable} ...${table} entries=${shown} selected=${selected} onSelect=${select}
+        onMenu=${hasMenus && ((entry, anchor) => setMenu({ entry, anchor }))} />`
+      : emptyState("search", "No name in this folder matches", searchPath && "Press Enter to search the subfolders.")}
+    ${menu && html`
+      <${Menu} title=${menu.entry.name} anchor=${menu.anchor} items=${itemsFor([menu.entry])}
+        onClose=${() => setMenu()} />`}`;
+}
 
 /**
  * The entries of a `useFolder`. `actionsFor(entries)` returns the items of a `Menu` that follow Download, and
@@ -104,25 +152,10 @@ export function FolderEntries({
 }) {
   const { base, path, entries, may } = folder;
   const [order, setOrder] = useState(lastOrder);
-  const [filter, setFilter] = useState(() => placeOf(location.hash).name);
-  const [marked, setMarked] = useState(new Set());
-  const [menu, setMenu] = useState();
   const [error, setError] = useState();
   useLayoutEffect(() => void (lastOrder = order), [order]);
-  useEffect(() => { // a later file with the name of a deleted one must not be selected
-    setMarked((last) => (last.size ? new Set(pathsOf(entries).filter((each) => last.has(each))) : last));
-  }, [entries]);
   const all = useMemo(() => sorted(entries, order), [entries, order]);
-  const shown = useMemo(() => filtered(all, filter), [all, filter]);
-  // An action never applies to an entry that the filter hides.
-  const chosen = useMemo(() => (marked.size ? shown.filter((entry) => marked.has(entry.path)) : []), [shown, marked]);
-  const selected = useMemo(() => new Set(pathsOf(chosen)), [chosen]);
 
-  function select(some, isSelected) {
-    const next = new Set(marked);
-    for (const entry of some) next[isSelected ? "add" : "delete"](entry.path);
-    setMarked(next);
-  }
   function save(some) {
     setError(refusalOf(some));
     if (refusalOf(some)) return;
@@ -147,30 +180,11 @@ export function FolderEntries({
 
   if (!entries.length) return whenEmpty ?? emptyState("dir", "This folder is empty");
   const canSearch = !base && hrefOf === folderHref; // the files of a link can only be filtered
-  const hasMenus = ["read", "rename", "delete"].some(may);
   return html`
     ${errorNotice(error)}
-    <div class="toolbar">
-      <${SearchField} path=${canSearch && path} value=${filter} onInput=${setFilter} />
-      <p role="status" class="note">
-        ${chosen.length ? `${number(chosen.length)} selected` : countText(folder, shown, filter)}
-      </p>
-      ${chosen.length > 0 && html`
-        <div class="buttons selection" role="group" aria-label="Actions for the selection">
-          ${itemsFor(chosen).filter((item) => !item.isOnlyInMenu).map((item) => html`
-            <button key=${item.icon} class=${item.danger ? "danger" : ""} onClick=${item.run}>
-              ${icon(item.icon)}<span>${item.label}</span>
-            </button>`)}
-          ${iconButton("bad", "Clear the selection", () => setMarked(new Set()))}
-        </div>`}
-    </div>
-    ${shown.length ? html`
-      <${FileTable} entries=${shown} order=${order} onOrder=${setOrder} selected=${selected} onSelect=${select}
-        linkOf=${linkOf} onMenu=${hasMenus && ((entry, anchor) => setMenu({ entry, anchor }))} />`
-      : emptyState("search", "No name in this folder matches", canSearch && "Press Enter to search the subfolders.")}
-    ${menu && html`
-      <${Menu} title=${menu.entry.name} anchor=${menu.anchor} items=${itemsFor([menu.entry])}
-        onClose=${() => setMenu()} />`}`;
+    <${EntryList} listing=${{ ...folder, entries: all }} order=${order} onOrder=${setOrder} linkOf=${linkOf}
+      itemsFor=${itemsFor} hasMenus=${["read", "rename", "delete"].some(may)} searchPath=${canSearch && path}
+      name=${placeOf(location.hash).name} />`;
 }
 
 /** What a folder shows while it has no entries to show: progress, or why it could not be loaded. */

@@ -10,7 +10,7 @@ export const MAX_ENTRIES = 250_000;
 const byName = new Intl.Collator(undefined, { numeric: true, sensitivity: "base" }).compare;
 const ORDERS = {
   name: () => 0,
-  size: (a, b) => (a.type === "directory" ? 0 : a.size - b.size),
+  size: (a, b) => (a.type === "directory" && !a.amount ? 0 : a.size - b.size),
   modified: (a, b) => (a.modified > b.modified) - (a.modified < b.modified),
 };
 
@@ -53,11 +53,11 @@ export async function loadFolder(base, path, report, signal) {
   }
 }
 
-/** Returns the entries in the given order, with folders first. */
-export function sorted(entries, { key, isDescending }) {
+/** Returns the entries in the given order, with folders first unless `isMixed`. */
+export function sorted(entries, { key, isDescending }, isMixed = false) {
   const [compare, sign] = [ORDERS[key], isDescending ? -1 : 1];
-  return [...entries].sort((a, b) =>
-    (b.type === "directory") - (a.type === "directory") || sign * (compare(a, b) || byName(a.name, b.name)));
+  const isFirst = (entry) => !isMixed && entry.type === "directory";
+  return [...entries].sort((a, b) => isFirst(b) - isFirst(a) || sign * (compare(a, b) || byName(a.name, b.name)));
 }
 
 /** Going through upper case makes "ß" equal to "ss", and the dotless i to "i". */
@@ -76,5 +76,6 @@ function expressionOf(word) {
 export function filtered(entries, filter) {
   const words = folded(filter).split(/\s+/).filter(Boolean).map(expressionOf);
   if (!words.length) return entries;
-  return entries.filter((entry) => words.every((word) => word.test(entry.folded ??= folded(entry.name))));
+  const matches = (entry) => words.every((word) => word.test(entry.folded ??= folded(entry.name)));
+  return entries.filter((entry) => matches(entry) || entry.files?.some(matches)); // the trash's entries have files
 }

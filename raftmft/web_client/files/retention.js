@@ -31,7 +31,7 @@ function deletionOutcome(entries, retention) {
   const isPermanent = !retention.trash_seconds || !(has("file") || has("directory"));
   const inTrash = () => [
     `${subject} in the trash ${periodText(retention.trash_seconds)}${
-      retention.has_size_limit ? ", unless the trash becomes full" : ""}.`,
+      retention.has_size_limit ? ", unless space runs short" : ""}.`,
     retention.can_restore ? `You can restore ${it} from there.` : `To get ${it} back, ask your administrator.`,
     has("directory") && "Empty folders and shortcuts are not kept.",
     !has("directory") && has("link") && "Shortcuts are not kept.",

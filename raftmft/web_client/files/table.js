@@ -12,7 +12,6 @@ import { icon, iconButton, text, when } from "../widgets.js";
 /** A table of up to this many rows is rendered whole, so that the browser can search and print it. */
 const MAX_WHOLE_ROWS = 200;
 const EXTRA_ROWS = 20;
-const COLUMNS = { name: "Name", size: "Size", modified: "Modified" };
 export const ICONS = { directory: "dir", link: "link", file: "file" };
 export const KINDS = { directory: "Folder", link: "Shortcut" };
 const UNFINISHED = {
@@ -49,20 +48,22 @@ function useRange(body, count) {
   return { rowPx: range.rowPx, first: Math.min(range.first, count - 1), end: Math.min(range.end, count) };
 }
 
-function header(key, order, onOrder) {
+function header([key, label], order, onOrder) {
   const direction = order.key === key ? (order.isDescending ? "descending" : "ascending") : null;
   const isDescending = direction ? !order.isDescending : key !== "name";
   return html`
     <th scope="col" class=${key} aria-sort=${direction}>
-      <button onClick=${() => onOrder({ key, isDescending })}>${COLUMNS[key]}${icon(direction ?? "unsorted")}</button>
+      <button onClick=${() => onOrder({ key, isDescending })}>${label}${icon(direction ?? "unsorted")}</button>
     </th>`;
 }
 
 /**
  * `linkOf(entry)` returns the attributes of the link on an entry's name, or null for none. `selected` is a Set of
  * paths, and `onSelect(entries, isSelected)` changes it. `onMenu(entry, button)` opens the actions of a row.
+ * An entry's `note` is shown below its name, and must then be on every entry.
  */
-export function FileTable({ entries, order, onOrder, selected, onSelect, linkOf, onMenu }) {
+export function FileTable({ entries, order, onOrder, selected, onSelect, linkOf, onMenu, timeLabel = "Modified" }) {
+  const columns = { name: "Name", size: "Size", modified: timeLabel };
   const body = useRef();
   const { rowPx, first, end } = useRange(body, entries.length);
   const [focus, setFocus] = useState({});
@@ -97,7 +98,7 @@ export function FileTable({ entries, order, onOrder, selected, onSelect, linkOf,
   function row(index) {
     const entry = entries[index];
     const [link, isSelected, name] = [linkOf(entry), selected.has(entry.path), plain(entry.name)];
-    const amount = KINDS[entry.type] ?? size(entry.size);
+    const amount = entry.amount ?? KINDS[entry.type] ?? size(entry.size);
     return html`
       <tr key=${entry.path} data-index=${index} aria-rowindex=${index + 2} class=${isSelected ? "selected" : ""}>
         <td class="check">
@@ -108,6 +109,7 @@ export function FileTable({ entries, order, onOrder, selected, onSelect, linkOf,
           <${link ? "a" : "span"} class="entry is-${entry.type}" title=${name} ...${link}>
             ${icon(ICONS[entry.type])}${text(entry.name)}${unfinishedBadge(entry)}
           <//>
+          ${entry.note && html`<small class="note" title=${plain(entry.note)}>${text(entry.note)}</small>`}
           <small>${amount} · ${when(entry.modified)}</small>
         </th>
         <td class="size">${amount}</td>
@@ -142,7 +144,7 @@ export function FileTable({ entries, order, onOrder, selected, onSelect, linkOf,
                 indeterminate=${selected.size > 0 && !areAllSelected}
                 onClick=${() => onSelect(entries, !areAllSelected)} /></label>
             </td>
-            ${Object.keys(COLUMNS).map((key) => header(key, order, onOrder))}
+            ${Object.entries(columns).map((column) => header(column, order, onOrder))}
             <th scope="col" class="more"><span class="visually-hidden">Actions</span></th>
           </tr>
         </thead>

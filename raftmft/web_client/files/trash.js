@@ -4,126 +4,122 @@ import { api, useAnswer } from "../api.js";
 import { Dialog } from "../dialog.js";
 import { useAttempt } from "../fields.js";
 import { nameOf, withSuffix } from "../paths.js";
-import { number, plain, size } from "../shared/format.js";
-import { html, useMemo, useState } from "../shared/preact.js";
+import { size } from "../shared/format.js";
+import { counted } from "../shared/phrases.js";
+import { html, useEffect, useMemo, useState } from "../shared/preact.js";
 import { useLoaded } from "../shared/requests.js";
-import { emptyState, errorNotice, icon, loading, text, toast, when } from "../widgets.js";
-import { SearchField } from "./list.js";
-import { fileUrl, filtered } from "./listing.js";
+import { emptyState, errorNotice, icon, loading, toast, when } from "../widgets.js";
+import { entriesAt, loadTrash } from "./deleted.js";
+import { described, useBatch } from "./dialogs.js";
+import { EntryList, FolderHead } from "./list.js";
+import { sorted } from "./listing.js";
 
-const MAX_TRASH_PAGES = 200;
 const MAX_COPY_NUMBER = 20;
-const ROWS_PER_STEP = 100;
 
-const tableHead = (...names) => html`
-  <thead><tr>
-    ${names.map((name) => html`<th>${name}</th>`)}<th><span class="visually-hidden">Actions</span></th>
-  </tr></thead>`;
-
-async function loadTrash(report, signal) {
-  let [items, next] = [[], null];
-  for (let pages = 0; pages < MAX_TRASH_PAGES && !signal.aborted; pages++) {
-    const page = await api("GET", `/api/trash?after=${encodeURIComponent(next ?? "")}`);
-    items = items.concat(page.items.map((item) => ({ ...item, name: item.path })));
-    next = page.next;
-    if (!next) break;
-    if (items.length) report({ items, isLoading: true });
-  }
-  return { items, isComplete: !next };
-}
-
-/** Restores a file without replacing another. Returns its new path if its own was taken, and otherwise null. */
-async function restoreDeleted({ id, href }) {
+/** Restores a file without replacing anything. If the trash has shown its name as taken, it gets the path `copy`. */
+async function restoreDeleted(file) {
   for (let number = 1; ; number++) {
-    const copy = number === 1 ? null : withSuffix(href.slice(fileUrl("", "").length), number);
+    file.copy = number === 1 ? null : withSuffix(file.path, number);
     try {
-      await api("POST", `/api/trash/${id}/restore${copy ? `?to=${copy}` : ""}`);
-      return copy;
+      return await api("POST", `/api/trash/${file.id}/restore${file.copy ? `?to=${file.copy}` : ""}`);
     } catch (error) {
-      if (error.status !== 409 || number === MAX_COPY_NUMBER) throw error;
+      if (error.status !== 409 || !file.name_taken || number === MAX_COPY_NUMBER) throw error;
     }
   }
 }
 
-function TrashRow({ item, onRestored }) {
-  const { error, isBusy, attempt } = useAttempt();
-  const [, folder, name] = item.path.match(/^(.*)\/([^/]*)$/s);
-  const restore = attempt(async () => {
-    const copy = await restoreDeleted(item);
-    toast(copy ? `Restored as “${nameOf(copy)}”, because another file is named “${name}”.` : `Restored “${name}”.`);
-    onRestored();
-  });
-  return html`
-    <tr>
-      <th scope="row">${text(name)}<small>in ${text(`Files${folder}`)}</small>${errorNotice(error)}</th>
-      <td class="nowrap" data-label="Size">${size(item.size)}</td>
-      <td data-label="Deleted">${when(item.deleted)}</td>
-      <td data-label="Kept until">${when(item.expires)}</td>
-      <td><button aria-label="Restore ${plain(name)}" aria-disabled=${isBusy} onClick=${restore}>Restore</button></td>
-    </tr>`;
+function restoredText(entries, files) {
+  const copies = files.filter((file) => file.copy);
+  if (!copies.length) return `Restored ${described(entries)}.`;
+  if (files.length === 1) return `Restored as “${nameOf(copies[0].copy)}”, because its name is taken.`;
+  return `Restored ${described(entries)}, and added a number to ${counted(copies.length, "taken name")}.`;
 }
 
-export function TrashPage() {
-  const { value, error } = useLoaded("trash", loadTrash);
-  const [filter, setFilter] = useState("");
-  const [limit, setLimit] = useState(ROWS_PER_STEP);
-  const [restored, setRestored] = useState(new Set());
-  const items = useMemo(() => (value?.items ?? []).filter(({ id }) => !restored.has(id)), [value, restored]);
-  const shown = filtered(items, filter);
-  const onRestored = ({ id }) => () => {
-    setRestored((last) => new Set(last).add(id));
-    document.querySelector("h1")?.focus({ preventScroll: true }); // the button that had the focus disappears
-  };
-  const table = () => html`
-    <div class="toolbar">
-      <${SearchField} value=${filter} onInput=${setFilter} />
-      <p role="status" class="note">
-        ${filter && `${number(shown.length)} of `}${number(items.length)} in the trash${
-          value.isLoading ? ", loading more…" : !value.isComplete && ". It contains more than this page can show."}
-      </p>
-    </div>
-    ${shown.length ? html`
-      <div class="list"><table class="rows">
-        ${tableHead("Name", "Size", "Deleted", "Kept until")}
-        <tbody>
-          ${shown.slice(0, limit).map((item) => html`
-            <${TrashRow} key=${item.id} item=${item} onRestored=${onRestored(item)} />`)}
-        </tbody>
-      </table></div>` : emptyState("search", "No name matches the filter")}
-    ${shown.length > limit && html`
-      <p><button onClick=${() => setLimit(limit + ROWS_PER_STEP)}>Show more</button></p>`}`;
-  const empty = () => emptyState("trash", "The trash is empty",
-    "When you delete a file, you are told whether it goes to the trash.");
+/** Begins to restore at once, and stays open only if a part fails. */
+function RestoreDialog({ folder, entries, onClose }) {
+  const files = useMemo(() => entries.flatMap((entry) => entry.files), []);
+  const { run, status, isRunning } = useBatch(folder, files);
+  const restore = async () => await run(restoreDeleted, () => restoredText(entries, files)) && onClose();
+  useEffect(() => void restore(), []);
   return html`
-    <h1 tabindex="-1">Trash</h1>
-    <p class="intro">A restored file returns to the folder from which it was deleted.</p>
-    ${errorNotice(error) ?? (!value ? loading() : items.length ? table() : empty())}`;
+    <${Dialog} title="Restore ${described(entries)}" onClose=${onClose}>
+      ${status}
+      <div class="buttons">
+        <button onClick=${() => onClose()}>${isRunning ? "Stop" : "Close"}</button>
+        <button class="primary" disabled=${isRunning} onClick=${restore}>Try again</button>
+      </div>
+    <//>`;
 }
 
-export function VersionsDialog({ folder, entry, onClose }) {
+export function TrashPage({ rest }) {
+  const { value, error, reload } = useLoaded("trash", loadTrash, { reportsReload: true });
+  const [order, setOrder] = useState({ key: "modified", isDescending: true });
+  const [dialog, setDialog] = useState();
+  const [path, query] = rest.split("?");
+  const isPending = !value || (value.isLoading && (query || !value.entries.length));
+  const entries = useMemo(
+    () => (isPending ? [] : sorted(query ? entriesAt(rest, value.files) : value.entries, order, true)),
+    [value, rest, order]);
+  const open = (Dialog, props) => () => setDialog({ Dialog, props });
+  const restore = (entries) => open(RestoreDialog, { entries });
+  function showVersions(entry) {
+    const onRestore = ({ id }) => restore([{ ...entry, files: [{ ...entry.files[0], id }] }])();
+    return open(VersionsDialog, { entry, onRestore });
+  }
+  const itemsFor = (some) => [
+    { icon: "history", label: "Restore", run: restore(some) },
+    some.length === 1 && some[0].type === "file"
+      && { icon: "list", label: "Versions", run: showVersions(some[0]), isOnlyInMenu: true },
+  ].filter(Boolean);
+  function linkOf(entry) {
+    if (entry.type === "directory") return { href: `#/trash${entry.path}` };
+    return { href: "#/trash", onClick: (event) => event.preventDefault() || showVersions(entry)() };
+  }
+  const list = () => (entries.length || !value.isComplete ? html`
+    <${EntryList} key=${rest} listing=${{ ...value, entries }} itemsFor=${itemsFor} linkOf=${linkOf} order=${order}
+      onOrder=${setOrder} timeLabel="Deleted" />`
+    : emptyState("trash", query ? "Nothing of this folder is in the trash" : "The trash is empty"));
+  return html`
+    <${FolderHead} path=${query ? path : "/"} rootName="Trash"
+      hrefOf=${(above) => (above === "/" ? "#/trash" : `#/trash${above}?${query}`)}>
+      ${query && entries.length > 0 && html`
+        <button class="primary" onClick=${restore(entries)}>${icon("history")}Restore all</button>`}
+    <//>
+    <p class="intro">Restored files return to where they were. To undo an overwrite, open Versions in a file's menu.</p>
+    ${errorNotice(error) ?? (isPending ? loading() : list())}
+    ${dialog && html`<${dialog.Dialog} folder=${{ reload }} ...${dialog.props} onClose=${() => setDialog()} />`}`;
+}
+
+/** For a deleted file, `onRestore(version)` is called instead of replacing the current version. */
+export function VersionsDialog({ folder, entry, onRestore, onClose }) {
   const { value, error } = useAnswer(`/api/versions?path=${entry.path}`);
   const restoring = useAttempt();
-  const restore = ({ id }) => restoring.attempt(async () => {
-    await api("POST", `/api/versions/${id}/restore`);
+  const restore = (version) => restoring.attempt(async () => {
+    if (onRestore) return onRestore(version);
+    await api("POST", `/api/versions/${version.id}/restore`);
     folder.reload();
     toast(`Restored an earlier version of “${entry.name}”.`);
     onClose();
   });
+  const ended = onRestore ? "Replaced or deleted" : "Replaced";
   const table = () => html`
     <div class="list"><table class="rows">
-      ${tableHead("Modified", "Size", "Replaced")}
+      <thead><tr>
+        <th>Modified</th><th>Size</th><th>${ended}</th><th><span class="visually-hidden">Actions</span></th>
+      </tr></thead>
       <tbody>
-        <tr>
-          <th scope="row">${when(entry.modified)}</th>
-          <td class="nowrap" data-label="Size">${size(entry.size)}</td>
-          <td colspan="2"><span class="badge good">${icon("good")}Current version</span></td>
-        </tr>
+        ${!onRestore && html`
+          <tr>
+            <th scope="row">${when(entry.modified, true)}</th>
+            <td class="nowrap" data-label="Size">${size(entry.size)}</td>
+            <td colspan="2"><span class="badge good">${icon("good")}Current version</span></td>
+          </tr>`}
         ${value.versions.map((version) => html`
           <tr key=${version.id}>
-            <th scope="row" id="version-${version.id}">${when(version.modified)}</th>
+            <th scope="row" id="version-${version.id}">${when(version.modified, true)}</th>
             <td class="nowrap" data-label="Size">${size(version.size)}</td>
-            <td data-label="Replaced">${when(version.replaced)}</td>
-            <td>${folder.may("overwrite") && html`
+            <td data-label=${ended}>${when(version.replaced, true)}</td>
+            <td>${(onRestore || folder.may("overwrite")) && html`
               <button aria-describedby="version-${version.id}" aria-disabled=${restoring.isBusy}
                 onClick=${restore(version)}>Restore</button>`}</td>
           </tr>`)}

@@ -168,6 +168,7 @@ def test_retention_terms_depend_on_the_mount_and_on_the_rights_below_the_path(w)
     def terms(name):
         return w.machine.user_trash.terms(w.ann, path(name))
 
+    w.switch_off_trash()
     w.put(w.ann, "f/a")
     w.policy("/:f", trash_s=86_400, max_kept_bytes=1 << 30)
     w.policy("/:g", versions=2)
@@ -182,6 +183,11 @@ def test_retention_terms_depend_on_the_mount_and_on_the_rights_below_the_path(w)
 
 def test_a_user_has_a_trash_while_files_can_appear_in_it_or_are_still_there(w):
     has_trash = w.machine.user_trash.has_trash
+    assert has_trash("ann")
+    w.do("set user ann", read_only=True)
+    assert not has_trash("ann")
+    w.do("set user ann", read_only=False)
+    w.switch_off_trash()
     assert not has_trash("ann")
     w.policy(trash_s=60)
     assert has_trash("ann")

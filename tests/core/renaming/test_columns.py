@@ -16,7 +16,8 @@ HISTORICAL = columns("""
     audit user path target outcome; api_keys created_by; password_tokens created_by; imported_accounts name record;
     removed_senders name profile; former_groups name groups; withdrawals field item;
     reported_bans failed; misses text resolution; miss_notices news; expectation_progress too_small;
-    held uploader; pull_files detail target; pull_runs report; destinations files subjects; login_refusals typed""")
+    held uploader; pull_files detail target; pull_runs report; destinations files subjects; login_refusals typed;
+    past_grants holder grants; past_groups groups""")
 """These record what was true at the time."""
 NEVER_A_USER = set(
     """

@@ -24,3 +24,13 @@ async def test_a_user_can_neither_see_nor_restore_a_removed_file_or_its_versions
     w.wait(7200)
     w.ok(c.FileRestore("/ann/a", to="/bob/a"))
     assert w.stat("a", "bob")["size"] == 20
+
+
+async def test_the_copy_that_a_move_has_left_behind_is_hidden_too(w):
+    w.send("a")
+    w.ok(w.move("a", "f/a"))
+    await w.recall("/:f/a")
+    assert w.kept("/ann", trash=True) == [10]
+    assert w.users_trash() == []
+    ((left_behind,),) = w.machine.catalog.rows("SELECT version FROM kept WHERE tree > 0")
+    assert w.refused(c.CopyKept(w.ann, w.begin(w.ann, "loot")["upload"], left_behind, content(10))) == Code.NOT_FOUND

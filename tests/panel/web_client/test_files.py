@@ -169,11 +169,9 @@ def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, ap
     expect(page.get_by_role("link", name="Archive")).to_have_count(0)
     api.post("/files/Shipments/Archive/old.csv?action=mkdir&parents").raise_for_status()
     page.get_by_role("link", name="Trash").click()
-    expect(button(page, "Restore old.csv")).to_be_visible()
-    check_accessibility(page, "trash", "phone")
-    button(page, "Restore Invoice 9.pdf").click()
+    act(page, "Invoice 9.pdf", "Restore")
     expect(page.get_by_text("Restored “Invoice 9.pdf”.")).to_be_visible()
-    button(page, "Restore old.csv").click()
+    act(page, "old.csv", "Restore")
     expect(page.get_by_text("Restored as “old (2).csv”")).to_be_visible()
     page.goto("/#/files/Shipments/Archive")
     expect(names(page)).to_have_text(["old.csv", "Invoice 9.pdf", "old (2).csv"])
@@ -449,7 +447,6 @@ def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, n
         path.write_bytes(bytes(size))
     with client_tab(browser, node.https_url()) as page:
         sign_in(page, "partner", "sesame")
-        expect(page.get_by_role("link", name="Trash")).to_have_count(0)
         page.get_by_role("link", name="manuals").click()
         button(page, "Actions for guide.pdf").click()
         expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Download"])
@@ -465,7 +462,10 @@ def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, n
         picture(page, "web-client-drop-box")
     assert b"order-1042.csv" in node.run("file", "list", "/:inbox").stdout
 
-    tab.goto("/#/files/manuals")  # unlike this user's home, the folder has no trash
+    tab.goto("/#/files/manuals")  # unlike this user's home, the folder has the default trash
+    expect(act(tab, "guide.pdf", "Delete")).to_contain_text("for 7 days, unless space runs short.")
+    tab.keyboard.press("Escape")
+    node.run("config", "set", "trash.default_s", "0")
     expect(act(tab, "guide.pdf", "Delete")).to_contain_text("This cannot be undone")
     confirm(tab, "Delete permanently")
 

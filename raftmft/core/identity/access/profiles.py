@@ -6,7 +6,7 @@ in memory until the configuration changes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
@@ -201,28 +201,37 @@ class Profiles:
                 division.changed_users.add(user)
         self._has_subdirectories = None
 
+    def grant_rows(self, kind: str, name: str) -> list[Any]:
+        """Returns the grants of a user or group, each with the tree of its folder."""
+        return self.catalog.rows(
+            f"SELECT id, folder, at, path, rights, {self.catalog.subdirectory_column} FROM grants g "
+            "JOIN folders f ON f.name = folder WHERE kind = ? AND g.name = ? ORDER BY at, path",
+            kind,
+            name,
+        )
+
     def _read(self, user: str) -> Profile | None:
         row = self._state.db.execute("SELECT uid, home FROM users WHERE name = ?", (user,)).fetchone()
         if row is None:
             return None
         groups = {name: self.catalog.terms(GROUP, name) for name in self.catalog.groups_of(user)}
-        rules = [
-            AccessRule(
-                Mount(path_of(at), tree, tree, folder, subdirectory_of(subdirectory, user)),
-                path_of(at) + path_of(path),
-                rights_of(rights),
-                (name,) if kind == GROUP else (),
-            )
-            for kind, name in [(USER, user), *((GROUP, group) for group in groups)]
-            for tree, folder, at, path, rights, subdirectory in self.catalog.rows(
-                f"SELECT id, folder, at, path, rights, {self.catalog.subdirectory_column} FROM grants g "
-                "JOIN folders f ON f.name = folder WHERE kind = ? AND g.name = ? ORDER BY at, path",
-                kind,
-                name,
-            )
-        ]
+        rules = rules_of(user, groups, self.grant_rows)
         has_storage = self.catalog.level >= RELEASE_0_5 and self.catalog.rows(
             "SELECT 1 FROM sending_owners WHERE uid = ?", row[0]
         )
         view = ViewWithStorage(self._state, row[0], row[1], rules) if has_storage else View(row[0], row[1], rules)
         return Profile(view, self.catalog.terms(USER, user), groups)
+
+
+def rules_of(user: str, groups: Iterable[str], grant_rows: Callable[[str, str], list[Any]]) -> list[AccessRule]:
+    """Returns the rules of a user in these groups. `grant_rows` works like that method of Profiles."""
+    return [
+        AccessRule(
+            Mount(path_of(at), tree, tree, folder, subdirectory_of(subdirectory, user)),
+            path_of(at) + path_of(path),
+            rights_of(rights),
+            (name,) if kind == GROUP else (),
+        )
+        for kind, name in [(USER, user), *((GROUP, group) for group in groups)]
+        for tree, folder, at, path, rights, subdirectory in grant_rows(kind, name)
+    ]

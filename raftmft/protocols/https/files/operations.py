@@ -340,6 +340,8 @@ TRASH = operation(
                         deleted=TIME,
                         expires=TIME,
                         name_taken=BOOLEAN,
+                        is_version={**BOOLEAN, "description": "Whether later content has replaced it."},
+                        deleted_folder={**nullable(TEXT), "description": "The address of its topmost missing folder."},
                     )
                 ),
             ),

@@ -91,6 +91,8 @@ def _deleted(scope: RequestScope, item: KeptItem) -> dict[str, Any]:
         "deleted": iso_time(item.time_ms // 1000),
         "expires": iso_time((item.expires_ms or 0) // 1000),
         "name_taken": item.is_name_taken,
+        "is_version": item.is_replaced,
+        "deleted_folder": scope.href(path_bytes(item.deleted_directory)) if item.deleted_directory else None,
     }
 
 
