@@ -213,6 +213,7 @@ class Recalls:
             namespace.fresh.forget(at.inode)
         self._expectations.collection.recalled(at.text)
         namespace.unlink(at.chain[-2], at.names[-1], at.inode, minimum=minimum, is_saved=is_saved)
+        self._gate.hide(at.inode)  # also its overwritten copies, and those that its moves have left in other trees
         namespace.changed(at.chain[-2])
 
     def _same_content(self, at: RecallLocation, content: Manifest, digest: str) -> list[int]:

@@ -351,18 +351,8 @@ class UserTrash:
         return path[:length] if length < len(path) else ()
 
     def _item(self, view: View, version: int, path: Path, has_successor: bool) -> KeptItem:
-        ((tree, file, size, mtime, time_ms, gone_ms, gone_at_ms),) = self._rows(
-            "SELECT tree, file, size, mtime, time_ms, gone_ms, stamp_ms + gone_ms - clock_ms FROM kept, retention "
-            "WHERE version = ?",
-            version,
-        )
-        policy = self._policies.get(tree)
-        expires_ms = None if file or policy is None else gone_at_ms + policy.kept_ms(gone_ms)
-        if expires_ms is not None and self._policies.is_level_13:
-            for (period_ms,) in self._rows(
-                "SELECT until_ms - deleted_ms FROM protected_trash WHERE version = ?", version
-            ):
-                expires_ms = max(gone_at_ms, expires_ms - period_ms)
+        ((size, mtime, time_ms),) = self._rows("SELECT size, mtime, time_ms FROM kept WHERE version = ?", version)
+        expires_ms, _ = self._namespace.gate.minimum_periods.earliest_purge(version)
         inode, kind = self._entry_at(view, path)
         is_replaced = has_successor or kind == FILE
         directory = () if inode else self._deleted_directory(view, path)

@@ -39,7 +39,7 @@ function entryOf(path, files) {
     type: isFile ? "file" : "directory",
     path: isFile ? path : `${path}?from=${oldest.time}&to=${newest.time}`,
     name: nameOf(path),
-    note: [count, `in ${location}`, `kept until ${DAYS.format(new Date(oldest.expires))}`].filter(Boolean).join(" · "),
+    note: [count, `in ${location}`, `expires ${DAYS.format(new Date(oldest.expires))}`].filter(Boolean).join(" · "),
     size: bytes,
     amount: size(bytes),
     modified: newest.deleted,

@@ -26,10 +26,15 @@ async def test_a_user_can_neither_see_nor_restore_a_removed_file_or_its_versions
     assert w.stat("a", "bob")["size"] == 20
 
 
-async def test_the_copy_that_a_move_has_left_behind_is_hidden_too(w):
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_the_copy_that_a_move_has_left_behind_is_hidden_too(w, is_deleted):
     w.send("a")
     w.ok(w.move("a", "f/a"))
-    await w.recall("/:f/a")
+    fields = {}
+    if is_deleted:
+        w.ok(c.Remove(w.ann, path("f/a")))
+        fields["version"] = w.machine.user_trash.trash(w.ann, None, 1)[0][0].version
+    await w.recall("/:f/a", **fields)
     assert w.kept("/ann", trash=True) == [10]
     assert w.users_trash() == []
     ((left_behind,),) = w.machine.catalog.rows("SELECT version FROM kept WHERE tree > 0")
