@@ -89,7 +89,8 @@ def soak(cluster: PoweredCluster, clients: list[Client], minutes: float) -> None
                 has_given_way |= bool(count_of(status, "shortened-trash"))
                 if time.monotonic() > reported_s + REPORT_EVERY_S:
                     reported_s = time.monotonic()
-                    print(f"{reported_s - began_s:.0f} s: {totals(clients)}; {status['verdict']}", flush=True)
+                    health = "; ".join([status["verdict"], *status["reasons"]])
+                    print(f"{reported_s - began_s:.0f} s: {totals(clients)}; {health}", flush=True)
         finally:
             stop.set()
     for run in runs:
