@@ -211,6 +211,7 @@ def test_a_run_skips_the_files_of_a_batch(site):
 
 
 def test_the_records_end_with_their_version(site):
+    site.switch_off_trash()
     site.upload()
     site.finish(1)
     count = site.records()
