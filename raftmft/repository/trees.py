@@ -10,6 +10,9 @@ from typing import Any, NamedTuple
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
 from raftmft.core.machine.database import APPLICATION_ID, FORMAT_VERSION
 from raftmft.core.manifest import Manifest
+from raftmft.core.names import path_text
+from raftmft.core.recalls.exclusions import content_key
+from raftmft.core.retention.commands import Provenance
 from raftmft.core.retention.enforcement.removed_trees import IS_REMOVED
 from raftmft.core.sqlite_errors import failure
 from raftmft.repository.errors import ObjectDamaged
@@ -167,6 +170,18 @@ class StateTrees:
                     )
                 levels.append(self.children(entry, plain_files=plain_files))
                 above.append(entry.inode)
+
+    def identified(
+        self, tree: Tree, top: TreeEntry, origin: int, time_ms: int
+    ) -> Iterator[tuple[TreeEntry, Provenance]]:
+        """Like `walk`, with the provenance of each entry. `time_ms` is the time of the state."""
+        inodes = [above.inode for depth in range(len(top.path)) if (above := self.lookup(tree, top.path[:depth]))]
+        for entry in self.walk(top):
+            inodes[len(entry.path) :] = [entry.inode]
+            content = content_key(entry.digest, entry.manifest) if entry.kind == FILE else ""
+            size = entry.manifest.size if entry.kind == FILE else 0
+            path = path_text(entry.path)
+            yield entry, Provenance(origin, path, time_ms, tuple(inodes), entry.version, content, size, entry.mtime)
 
     def kept(self, tree: Tree) -> Iterator[KeptFile]:
         """Yields the previous versions and the trash of a tree."""

@@ -8,7 +8,7 @@ const JOBS = { run: "Backup", prune: "Prune", verify: "Verification" };
 const STEPS = {
   create: "Create", replace: "Replace", attributes: "Reset mode or time", repair: "Repair", remove: "Remove",
   unchanged: "Unchanged", leave: "Newer, left in place", problems: "Cannot be restored",
-  permanent: "Replaced or removed permanently",
+  omit: "Erased or removed, left out", permanent: "Replaced or removed permanently",
 };
 const CONTINUES = "The job continues if you close this dialog.";
 const STOPS = "Closing this dialog stops the restore. It is safe to repeat it.";

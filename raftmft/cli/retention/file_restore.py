@@ -24,6 +24,7 @@ _WORDS = {
     "remove": ("to remove", "removed"),
     "unchanged": ("unchanged", "unchanged"),
     "leave": ("newer to leave in place", "newer left in place"),
+    "omit": ("erased or removed to leave out", "erased or removed left out"),
     "problems": ("that cannot be restored", "not restored"),
 }
 """The counts of a restore, as they are worded before and after it."""

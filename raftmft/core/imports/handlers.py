@@ -30,6 +30,7 @@ from raftmft.core.inspection.verdicts import uninspected
 from raftmft.core.manifest import ENCRYPTION_BYTES, MAX_FILE_SIZE, Manifest
 from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text, text_of
 from raftmft.core.outcome import Code
+from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions
 from raftmft.core.retention.commands import RestorePut
 from raftmft.core.retention.prediction import predict_protection
 from raftmft.core.retention.restore.handlers import BUSY, MAX_TEXT_CHARS, is_busy
@@ -83,6 +84,7 @@ class Imports:
         self._registry = registry
         self._admission = Admission(self._state, fs.namespace)
         self._screening = Screening(self._state, registry)
+        self._exclusions = Exclusions(self._state, self._settings)
         self.records = ImportRecords(self._state)
         self.handlers: Handlers = {ImportStart: self._start, ImportEntry: self._import}
 
@@ -158,7 +160,11 @@ class Imports:
         was_imported = record is not None and (record.stamp == entry.stamp or record.identity == identity_of(entry))
         if not inode:
             if record is None or entry.restores or not (was_imported or lacks_digest):
-                return ImportEntryPlan(NEW, *place, is_written=True)
+                if entry.kind != FILE or not self._is_excluded(entry):
+                    return ImportEntryPlan(NEW, *place, is_written=True)
+                if lacks_digest:
+                    return ImportEntryPlan(NEEDS_DIGEST, *place)
+                raise Refuse(Code.CONFLICT, f"{EXCLUDED}; delete it at the source too")
             return ImportEntryPlan(SUPERSEDED if was_imported else NEEDS_DIGEST, *place)
 
         version, size, digest, target, mode, mtime, names = self._state.db.execute(
@@ -190,6 +196,9 @@ class Imports:
         if is_same:
             return ImportEntryPlan(SUPERSEDED, *place)
         raise Refuse(Code.CONFLICT, CONFLICT.format(WORDS[kind]))
+
+    def _is_excluded(self, entry: ImportEntry) -> bool:
+        return self._exclusions.has_file(entry.tree, path_text(entry.path), entry.mtime, entry.digest)
 
     def describe(self, entry: ImportEntry, plan: ImportEntryPlan) -> dict[str, str]:
         """Returns the `result` of a plan before it is applied and, from feature level 14, the `detail` of a change."""

@@ -47,6 +47,7 @@ from raftmft.core.option_store import Options
 from raftmft.core.pause import RestorePause
 from raftmft.core.pulls.wiring import PullsDomain
 from raftmft.core.recalls.erasure import Erasures
+from raftmft.core.recalls.exclusions import Exclusions
 from raftmft.core.recalls.handlers import Recalls
 from raftmft.core.recalls.unrenamed import UnrenamedUploads
 from raftmft.core.renaming.handler import Renaming
@@ -111,7 +112,8 @@ class Domains:
         self.restore = RestoreSource(context)
         self.logo = Logo(context)
         self._acme = AcmeOrders(context, members.registry)
-        self.file_restore = RestoreHandlers(state, fs, trash, rules.registry, audit)
+        self.exclusions = Exclusions(state, context.settings)
+        self.file_restore = RestoreHandlers(context, fs, trash, rules.registry)
         trash.on_replace = partial(rules.holds.undo, "a restore has replaced its file")
         self.imports = Imports(context, fs, trash, rules.registry)
         self.expectations = Expectations(context, fs, rules, self.mail)

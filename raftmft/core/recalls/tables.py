@@ -18,7 +18,15 @@ def origin_sql(tree: str) -> str:
     return f"coalesce((SELECT origin FROM restored_trees r WHERE r.tree = {tree}), {tree})"
 
 
-# See exclusions.py. `inode` is 0 for kept content, and -1 for a row that stands for a whole path.
+WHOLE_PATH = -1
+"""The `version` of a row of `exclusions` that stands for everything at and below its path."""
+RECALLED_ROWS = (
+    f"SELECT {origin_sql('kept.tree')} AS origin, path, {CONTENT_KEY} AS content, version, 0 AS inode, mtime, time_ms, "
+    "0 AS is_erased FROM recalled CROSS JOIN kept USING (version) WHERE true"
+)
+"""Selects a row of `exclusions` for each recalled version in the trash."""
+
+# See exclusions.py. `inode` is 0 unless the row is that of a current file, link or directory.
 _EXCLUSIONS = (
     """CREATE TABLE exclusions (
         origin INTEGER NOT NULL, path TEXT NOT NULL, content TEXT NOT NULL, version INTEGER NOT NULL,
@@ -27,10 +35,8 @@ _EXCLUSIONS = (
     "CREATE INDEX exclusions_by_version ON exclusions (version)",
     "CREATE INDEX exclusions_by_mtime ON exclusions (origin, content, mtime)",
     "CREATE INDEX exclusions_by_inode ON exclusions (origin, inode) WHERE is_erased",
-    EXCLUDE.format(
-        f"SELECT {origin_sql('kept.tree')}, path, {CONTENT_KEY}, version, 0, mtime, time_ms, 0 "
-        "FROM recalled CROSS JOIN kept USING (version) WHERE true"
-    ),
+    "CREATE INDEX exclusions_by_time ON exclusions (time_ms) WHERE is_erased",
+    EXCLUDE.format(RECALLED_ROWS),
 )
 
 LAYOUTS = {

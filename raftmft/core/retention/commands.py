@@ -6,6 +6,9 @@ has approved.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Any
+
 from raftmft.core.command import (
     AUTOMATION,
     FULL_BACKUPS,
@@ -20,6 +23,7 @@ from raftmft.core.command import (
     command,
 )
 from raftmft.core.manifest import Manifest
+from raftmft.immutable import immutable
 
 
 @command(150, AUTOMATION, in_plan=InPlan.ALONE)
@@ -161,6 +165,37 @@ class RestorePut(Command):
     verdict: Verdict = Verdict()
     source: str = ""
     actor: str = ""
+
+
+@immutable
+class Provenance:
+    """Identifies an entry of a snapshot or a history to the record of exclusions (recalls/exclusions.py).
+
+    The entry was at `path` in a tree of this `origin` at `time_ms`. `inodes` lead from the tree's root to the entry, if
+    they are known. `content` is from `content_key`, or "" for a directory or link.
+    """
+
+    origin: int
+    path: str
+    time_ms: int
+    inodes: tuple[int, ...] = ()
+    version: int = 0
+    content: str = ""
+    size: int = 0
+    mtime: int = 0
+
+    @classmethod
+    def of(cls, values: Sequence[Any]) -> Provenance:
+        """Reverses `astuple`, also if the tuples have become lists."""
+        origin, path, time_ms, inodes, *identity = values
+        return cls(origin, path, time_ms, tuple(inodes), *identity)
+
+
+@command(1340, RELEASE_0_7)
+class CheckedRestorePut(RestorePut):
+    """Like RestorePut, but refused if the entry has been erased or recalled since the restore was planned."""
+
+    provenance: Provenance = Provenance(0, "", 0)
 
 
 @command(218, FULL_BACKUPS)

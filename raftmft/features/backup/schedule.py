@@ -24,14 +24,19 @@ PRUNE_EVERY_MS = 3600_000
 RETRY_AFTER_MS = 600_000
 MAX_RETRIES = 3
 
+AFTER_ERASURE_MS = 60_000
+"""A run follows an erasure after this pause, so that a series of erasures causes only one. Until then, a restore of the
+cluster or an extraction cannot know of the erasure.
+"""
+
 _ARGUMENTS = {RUN: "{}", PRUNE: '{"incremental": true}'}
 
 
-def due(target: BackupTarget, now: int) -> tuple[str, int] | None:
+def due(target: BackupTarget, now: int, erased_ms: int = 0) -> tuple[str, int] | None:
     """Returns the kind of job that is due at `now`, and when it became due. Times are Unix milliseconds.
 
     After an outage, only the most recent missed run is due. A prune comes first, because runs that take longer than
-    their interval are always due.
+    their interval are always due. `erased_ms` is the time of the latest erasure.
     """
     settings = target.settings
     if not settings.schedule:
@@ -41,6 +46,9 @@ def due(target: BackupTarget, now: int) -> tuple[str, int] | None:
     with suppress(ValueError):  # A time zone that this host does not know must not stop the node.
         if (scheduled := schedules.last_run(settings.schedule, now)) > target.due_ms:
             return RUN, scheduled
+    lacks_erasure = 0 < target.good_ms <= erased_ms
+    if lacks_erasure and target.due_ms < erased_ms + AFTER_ERASURE_MS <= now:
+        return RUN, erased_ms + AFTER_ERASURE_MS
     retry = target.failed_ms + RETRY_AFTER_MS
     return (RUN, retry) if 0 < target.failed_runs <= MAX_RETRIES and target.due_ms < retry <= now else None
 
@@ -85,11 +93,12 @@ class BackupScheduler:
     async def begin_due(self, now: int) -> None:
         """Starts the jobs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""
         backups = self._machine.backups
+        erased_ms = self._machine.exclusions.last_erasure_ms()
         for target in backups.targets():
             if (command := rewind(target, now)) is not None:
                 await self._epoch.execute(command)
                 continue
-            if (job := due(target, now)) is None or self._machine.settings.is_paused:
+            if (job := due(target, now, erased_ms)) is None or self._machine.settings.is_paused:
                 continue
             if all(running.target != target.name for running in backups.running()):
                 kind, due_ms = job

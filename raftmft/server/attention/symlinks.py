@@ -30,6 +30,7 @@ _CHANGES = (
     c.Remove,
     c.Mkdir,
     c.RestorePut,
+    c.CheckedRestorePut,
     c.RestoreRemove,
     c.Arrange,
     c.UserRename,

@@ -10,6 +10,7 @@ from raftmft.core.fs.namespace import FILE
 from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text
+from raftmft.core.retention.commands import Provenance
 
 
 class Wanted(NamedTuple):
@@ -18,7 +19,7 @@ class Wanted(NamedTuple):
     `content` is None if a file's content is not available. `maker` is the uid of the entry's creator, or 0. `version`
     is the Raft index at which this cluster published the content, or 0 if that is unknown. `reference` is the version
     under which the state still references the content, or 0 if the source has to supply it. `fingerprint` identifies
-    content that is not available (enforcement/history.py).
+    content that is not available (enforcement/history.py), and `provenance` the entry within its source.
     """
 
     path: Path
@@ -33,6 +34,7 @@ class Wanted(NamedTuple):
     version: int = 0
     reference: int = 0
     fingerprint: bytes = b""
+    provenance: Provenance = Provenance(0, "", 0)
 
 
 class RestoreRequest(NamedTuple):

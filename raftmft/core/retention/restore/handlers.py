@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import ACCEPTED, NOT_INSPECTED_BY, REFUSED_BY, REMOVED_BY_RESTORE, RESTORED
-from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Space, Version, VersionSource
@@ -21,12 +20,14 @@ from raftmft.core.inspection.verdicts import uninspected
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text
 from raftmft.core.outcome import Code
-from raftmft.core.retention.commands import RestorePut, RestoreRecord, RestoreRemove
+from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions
+from raftmft.core.retention.commands import CheckedRestorePut, RestorePut, RestoreRecord, RestoreRemove
 from raftmft.core.retention.restore.screening import NO_LINK, Screening
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import Refuse, State
+from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
 CHANGED = "it has changed since the restore was planned; run the command again"
@@ -76,18 +77,22 @@ def has_partials(state: State, parent: int, name: bytes, inode: int) -> bool:
 class RestoreHandlers:
     """Applies RestoreRecord, RestorePut and RestoreRemove."""
 
-    def __init__(
-        self, state: State, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry, audit: AuditWriter
-    ) -> None:
-        self._state = state
+    def __init__(self, context: Context, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry) -> None:
+        self._state = state = context.state
         self._fs = fs
         self._namespace = fs.namespace
         self._gate = fs.namespace.gate
         self._trash_store = trash_store
-        self._audit = audit
+        self._audit = context.audit
+        self._exclusions = Exclusions(state, context.settings)
         self._admission = Admission(state, fs.namespace)
         self.screening = Screening(state, registry)
-        self.handlers: Handlers = {RestoreRecord: self._record, RestorePut: self._put, RestoreRemove: self._remove}
+        self.handlers: Handlers = {
+            RestoreRecord: self._record,
+            RestorePut: self._put,
+            CheckedRestorePut: self._put,
+            RestoreRemove: self._remove,
+        }
 
     def _record(self, command: RestoreRecord) -> dict[str, Any]:
         for tree in command.pin[:2]:
@@ -108,6 +113,8 @@ class RestoreHandlers:
             if command.is_attributes_only:
                 self._gate.check(slot.inode)
                 self._set_attributes(slot.inode, command)
+            elif isinstance(command, CheckedRestorePut) and self._exclusions.find(command.provenance):
+                raise Refuse(Code.CONFLICT, EXCLUDED)
             elif refusal := self.screen(command):
                 return {"refused": refusal}
             else:

@@ -8,7 +8,10 @@ from collections.abc import Iterator
 from raftmft.core.command import Path
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.manifest import EMPTY, Manifest
-from raftmft.core.names import MAX_PATH_BYTES
+from raftmft.core.names import MAX_PATH_BYTES, path_text
+from raftmft.core.recalls.exclusions import content_key
+from raftmft.core.recalls.tables import origin_sql
+from raftmft.core.retention.commands import Provenance
 from raftmft.core.retention.enforcement.history import fingerprint_of
 from raftmft.core.retention.restore.entries import Wanted
 
@@ -43,31 +46,46 @@ class PastTree:
         self._reader = reader
         self._scratch = scratch
         self._tree = tree
+        (self._origin,) = reader.execute(f"SELECT {origin_sql('?1')}", (tree,)).fetchone()
         self._root = root
         self._time_ms = time_ms
         self._has_index = False
 
     def entries(self, path: Path) -> Iterator[Wanted]:
         """Yields the entry at `path` and everything below it, or nothing if there was none. Follows no links."""
-        inode = self._root
+        inodes: tuple[int, ...] = (self._root,)
         for name in path:
-            row = self._reader.execute(_ONE_NAME, self._values(inode) | {"name": name}).fetchone()
+            row = self._reader.execute(_ONE_NAME, self._values(inodes[-1]) | {"name": name}).fetchone()
             if row is None:
                 return
-            inode = row[1]
-        top = self._entry((), inode)
+            inodes += (row[1],)
+        top = self._identified(path, (), inodes)
         yield top
-        stack = [(top.path, self._names(inode))] if top.kind == DIRECTORY else []
+        stack = [(top, self._names(inodes[-1]))] if top.kind == DIRECTORY else []
         while stack:
             above, names = stack[-1]
             if (row := next(names, None)) is None:
                 stack.pop()
                 continue
-            entry = self._entry((*above, row[0]), row[1])
+            entry = self._identified(path, (*above.path, row[0]), (*above.provenance.inodes, row[1]))
             yield entry
             # The planner reports a directory whose path is too long. Renames can nest others below it without limit.
             if entry.kind == DIRECTORY and len(b"/".join(entry.path)) < MAX_PATH_BYTES:
-                stack.append((entry.path, self._names(row[1])))
+                stack.append((entry, self._names(row[1])))
+
+    def _identified(self, top: Path, path: Path, inodes: tuple[int, ...]) -> Wanted:
+        entry = self._entry(path, inodes[-1])
+        provenance = Provenance(
+            self._origin,
+            path_text((*top, *path)),
+            self._time_ms,
+            inodes,
+            entry.version,
+            content_key(entry.digest, entry.content),
+            entry.size,
+            entry.mtime,
+        )
+        return entry._replace(provenance=provenance)
 
     def _values(self, parent: int) -> dict[str, int | bytes]:
         return {"tree": self._tree, "parent": parent, "time": self._time_ms}

@@ -6,24 +6,32 @@ A path is stored as its names joined by NUL bytes. In that order, a directory is
 
 from __future__ import annotations
 
+import json
 import sqlite3
 from collections.abc import Iterable, Iterator
+from dataclasses import astuple
+from functools import partial
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Command, Path
 from raftmft.core.fs.namespace import FILE
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_NAME_BYTES, path_text
-from raftmft.core.retention.commands import RestorePut, RestoreRemove
+from raftmft.core.retention.commands import CheckedRestorePut, Provenance, RestorePut, RestoreRemove
 from raftmft.core.retention.restore.entries import Wanted
 
 CREATE, REPLACE, ATTRIBUTES, REPAIR, REMOVE = CHANGES = ("create", "replace", "attributes", "repair", "remove")
 """The actions that change something. REPAIR brings back lost chunks of a file that is otherwise as wanted."""
 LEAVE = "leave"
 """The action that only lists an entry which is newer than the requested time, and stays."""
-TOTALS = (*CHANGES, LEAVE, "problems", "permanent", "unchanged")
+OMIT = "omit"
+"""The action that only lists a wanted entry which no restore may return (recalls/exclusions.py)."""
+TOTALS = (*CHANGES, LEAVE, OMIT, "problems", "permanent", "unchanged")
 PAGE = 1000
-_WANTED = "path, kind, mode, mtime, maker, size, digest, depth, ids, target, version, reference, fingerprint"
+_WANTED = (
+    "path, kind, mode, mtime, maker, size, digest, depth, ids, target, version, reference, fingerprint, provenance"
+)
+_ONLY_LISTED = f"action IN ('{LEAVE}', '{OMIT}')"
 
 
 class RestoreStep(NamedTuple):
@@ -63,13 +71,17 @@ class Growth(NamedTuple):
 
 
 class Places(NamedTuple):
-    """The paths that a plan restores from and to, without a trailing slash, and what all its commands share."""
+    """The paths that a plan restores from and to, without a trailing slash, and what all its commands share.
+
+    `is_checked` says whether the feature level has CheckedRestorePut.
+    """
 
     origin: str
     destination: str
     tree: int
     source: str
     actor: str
+    is_checked: bool = False
 
     def text(self, path: Path) -> str:
         """Returns the full path of an entry at the destination."""
@@ -86,7 +98,8 @@ class Places(NamedTuple):
     def put(self, step: RestoreStep, wanted: Wanted, placement: int = 0) -> RestorePut:
         """Returns the command for a step that has a wanted entry."""
         is_attributes_only = step.action == ATTRIBUTES
-        return RestorePut(
+        put = partial(CheckedRestorePut, provenance=wanted.provenance) if self.is_checked else RestorePut
+        return put(
             tree=self.tree,
             path=self.text(step.path),
             origin=self.origin + (path_text(step.path) if step.path else ""),
@@ -139,13 +152,14 @@ class RestorePlan:
     def add_wanted(self, entries: Iterable[Wanted]) -> None:
         """Adds entries, in any order."""
         self._db.executemany(
-            f"INSERT OR REPLACE INTO wanted VALUES ({','.join('?' * 13)})",
+            f"INSERT OR REPLACE INTO wanted VALUES ({','.join('?' * 14)})",
             (
                 (
                     key_of(one.path),
                     *one[1:7],
                     *((one.content.depth, one.content.ids) if one.content else (None, None)),
-                    *one[8:],
+                    *one[8:-1],
+                    json.dumps(astuple(one.provenance)),
                 )
                 for one in entries
             ),
@@ -207,8 +221,8 @@ class RestorePlan:
         )
 
     def listed(self, after: int, limit: int, only_undone: bool = False) -> list[RestoreStep]:
-        """Returns a page of the steps, in the order of their paths. `only_undone` selects problems and LEAVE."""
-        which = f"(problem != '' OR action = '{LEAVE}')" if only_undone else "1"
+        """Returns a page of the steps, in the order of their paths. `only_undone` selects problems, LEAVE and OMIT."""
+        which = f"(problem != '' OR {_ONLY_LISTED})" if only_undone else "1"
         return [
             _step(row)
             for row in self._db.execute(
@@ -218,7 +232,7 @@ class RestorePlan:
 
     def runnable(self, after: RestoreStep | None) -> list[tuple[RestoreStep, Wanted | None, Growth]]:
         """Returns the next steps to carry out, all of one phase. Only an empty list means that there are no more."""
-        select = f"SELECT * FROM steps INDEXED BY steps_by_phase WHERE problem = '' AND action != '{LEAVE}' AND"
+        select = f"SELECT * FROM steps INDEXED BY steps_by_phase WHERE problem = '' AND NOT {_ONLY_LISTED} AND"
         phase, number = (after.phase, after.number) if after else (-1, 0)
         rows = self._db.execute(
             f"{select} phase = ? AND number > ? ORDER BY number LIMIT {PAGE}", (phase, number)
@@ -257,6 +271,7 @@ class RestorePlan:
         sums = [
             *(f"{counts} AND action = '{action}'" for action in CHANGES),
             f"action = '{LEAVE}'",
+            f"action = '{OMIT}'",
             "problem != ''",
             f"{counts} AND is_permanent",
         ]
@@ -265,8 +280,8 @@ class RestorePlan:
 
 
 def _wanted(row: Any) -> Wanted:
-    key, kind, mode, mtime, maker, size, digest, depth, ids, *rest = row
-    return Wanted(
+    key, kind, mode, mtime, maker, size, digest, depth, ids, *rest, provenance = row
+    wanted = Wanted(
         _path_of(key),
         kind,
         mode,
@@ -277,6 +292,7 @@ def _wanted(row: Any) -> Wanted:
         None if ids is None else Manifest(size, depth, ids),
         *rest,
     )
+    return wanted._replace(provenance=Provenance.of(json.loads(provenance)))
 
 
 def _step(row: Any) -> RestoreStep:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import RELEASE_0_5, Path
+from raftmft.core.command import RELEASE_0_7, Path
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Space, check_space
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS, SERVER_TIME
@@ -23,9 +23,10 @@ from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.manifest import Manifest
-from raftmft.core.names import MAX_PATH_BYTES, bytes_of, check_path, path_text
+from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text
 from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code
+from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions
 from raftmft.core.retention.enforcement.history import fingerprint_of
 from raftmft.core.retention.enforcement.policies import TreePolicy
 from raftmft.core.retention.restore.entries import RestoreRequest, Wanted
@@ -34,6 +35,7 @@ from raftmft.core.retention.restore.plan import (
     ATTRIBUTES,
     CREATE,
     LEAVE,
+    OMIT,
     REMOVE,
     REPAIR,
     REPLACE,
@@ -108,6 +110,7 @@ class Planner:
         fs = FsDomain(Context(state, settings, options, audit), profiles)
         self._namespace = fs.namespace
         self._gate = fs.namespace.gate
+        self._exclusions = Exclusions(state, settings)
         self._screening = Screening(state, RuleRegistry(state, settings, profiles, audit))
         self._tree_name, self._view, self._top = fs.browser.locate(request.destination)
         check_path(self._top)
@@ -123,28 +126,8 @@ class Planner:
             tree,
             source,
             request.actor,
+            is_checked=settings.level >= RELEASE_0_7,
         )
-
-    def recalled(self) -> list[str]:
-        """Returns the paths at which the plan would bring back content that an administrator has removed or moved."""
-        if self._namespace.profiles.catalog.level < RELEASE_0_5:
-            return []
-        found = set()
-        depth = len(self._top)
-        for text, size, digest, ids in self._db.execute(
-            "SELECT path, size, digest, ids FROM recalled CROSS JOIN kept USING (version) WHERE tree = ?",
-            (self._view.uid,),
-        ):
-            names = tuple(bytes_of(text).split(b"/")[1:])
-            wanted = self._plan.wanted(names[depth:]) if names[:depth] == self._top else None
-            if (
-                wanted
-                and wanted.content
-                and wanted.size == size
-                and (wanted.content.ids == ids or (digest and wanted.digest == digest))
-            ):
-                found.add(self._tree_name + text)
-        return sorted(found)
 
     # --- the difference ------------------------------------------------------------------------------------------
     def compare(self) -> None:
@@ -154,7 +137,9 @@ class Planner:
         obstacle: Path | None = None
         for wanted, current in _paired(self._plan.all_wanted(), self._walk()):
             self._pulse()
-            if current is not None and (wanted is None or (wanted.kind == DIRECTORY) != (current.kind == DIRECTORY)):
+            if wanted is not None and self._is_excluded(wanted, current):
+                self._omit(wanted)
+            elif current is not None and (wanted is None or (wanted.kind == DIRECTORY) != (current.kind == DIRECTORY)):
                 if wanted is not None:
                     obstacle = current.path
                 self._remove(current, is_obstacle=obstacle is not None and current.path[: len(obstacle)] == obstacle)
@@ -164,6 +149,21 @@ class Planner:
                 self._update(wanted, current)
             elif wanted is not None:
                 self._create(wanted, self._parent_of(wanted.path))
+
+    def _is_excluded(self, wanted: Wanted, current: _Current | None) -> bool:
+        """An entry that is in place does not come back. An administrator may have restored it from the trash."""
+        is_in_place = current is not None and _is_same_content(wanted, current)
+        return not is_in_place and bool(self._exclusions.find(wanted.provenance))
+
+    def _omit(self, wanted: Wanted) -> None:
+        """Lists an excluded entry. Whatever has its path now stays there."""
+        if not wanted.path and wanted.kind != DIRECTORY:
+            raise Refuse(
+                Code.CONFLICT,
+                f"{clipped(self.places.origin)} is not restored, because {EXCLUDED}; raftmft file trash lists a "
+                "removed file for 30 days",
+            )
+        self._plan.add_step(RestoreStep(wanted.path, OMIT, wanted.kind, wanted.size), Growth())
 
     def _check_top(self) -> None:
         request = self._request

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from raftmft.core.audit.kinds import FILE_ADDED, Resent
-from raftmft.core.command import Handlers
+from raftmft.core.command import RELEASE_0_7, Handlers
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Version, VersionSource
 from raftmft.core.fs.namespace import FILE_MODE
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.manifest import EMPTY
-from raftmft.core.names import bytes_of
+from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
-from raftmft.core.retention.trash import TrashStore
+from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions
+from raftmft.core.retention.commands import Provenance
+from raftmft.core.retention.trash import TrashStore, recall_of
 from raftmft.core.rules import detached, retries
 from raftmft.core.rules.batches.store import CLOSED, MARKER_POSITION, OPEN, BatchStore
 from raftmft.core.rules.destinations.names import CONNECTION
@@ -70,6 +73,7 @@ class Resends:
         self._trash = trash
         self._events = rules.events
         self._batches = batches
+        self._exclusions = Exclusions(context.state, context.settings)
         self.handlers: Handlers = {
             TransferResend: self._resend,
             SelectionResend: self._resend,
@@ -100,12 +104,29 @@ class Resends:
         """Returns a file's content. Raises Refuse."""
         if self._fs.namespace.profiles.is_private(file.location):
             raise Refuse(Code.INVALID, "a sent or requested file is private; ask its owner to send it again")
+        if self._settings.level >= RELEASE_0_7:
+            self.check_not_excluded(file)
         found = detached.stored(self._state.db, file.version)
         if found is not None and found.content.size == file.size:
             return found
         if file.size:
             raise Refuse(Code.CONFLICT, f"the content of {clipped(file.location)} has just been removed; try again")
         return StoredVersion(file.version, file.version, 0, 0, FILE_MODE, file.digest, EMPTY)
+
+    def check_not_excluded(self, file: ResentFile) -> None:
+        """Raises Refuse if the file was erased or recalled at its location, or its content is recalled trash."""
+        is_excluded = recall_of(self._fs.namespace, file.version) is not None
+        with suppress(Refuse):  # Its tree may have been removed.
+            _, view, names = self._fs.browser.locate(file.location)
+            origin = self._exclusions.origin_of(view.uid)
+            entry = Provenance(origin, path_text(names), file.time_ms, version=file.version, content=file.digest)
+            is_excluded = is_excluded or bool(self._exclusions.find(entry))
+        if is_excluded:
+            raise Refuse(
+                Code.CONFLICT,
+                f"{clipped(file.location)} is not sent again, because {EXCLUDED}; to send a copy, or a removed file "
+                "after raftmft file restore, use raftmft rule run",
+            )
 
     def check_complete(self, file: ResentFile) -> None:
         """Raises Refuse if the content is only the beginning of an upload."""

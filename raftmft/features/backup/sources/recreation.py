@@ -7,6 +7,7 @@ node (core/identity/restored_trees.py).
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
@@ -21,7 +22,7 @@ from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.features.backup.sources.accounts import AccountPlan, plan_account
 from raftmft.features.backup.sources.snapshot import SnapshotSelection
-from raftmft.features.backup.sources.source import BackupSource, TreeSurvey
+from raftmft.features.backup.sources.source import BackupSource, TreeSurvey, file_restore_command
 from raftmft.features.backup.tasks.saved_account import SavedAccount, root_path
 from raftmft.node.config.keyring import DryRunVault, Keyring
 from raftmft.node.config.stored import StoredConfig
@@ -106,6 +107,8 @@ class Recreation:
             _check_same(request, present, saved)
             if kind == USER and (current := self._state.machine.users.names.name_of(saved.origin)) not in (None, name):
                 raise Rejected(Code.CONFLICT, not_removed(name, str(current)))
+            if source.snapshot.last_with_files:  # Otherwise, the account has only settings.
+                source.snapshot.report_emptiness(_command(request), selection)
             report = RecreationReport(
                 REMOVED if present is None else STATES[present.stage],
                 source.snapshot.id,
@@ -194,6 +197,12 @@ class Recreation:
     def _is_enabled(self, request: RecreationRequest) -> bool:
         user = self._state.machine.users.get(request.name) if request.kind == USER else None
         return user is not None and user.enabled
+
+
+def _command(request: RecreationRequest) -> str:
+    if request.kind != USER:
+        return file_restore_command(root_path(request.kind, request.name), request.backup)
+    return shlex.join(["raftmft", "user", "restore", request.name, "--from", request.backup])
 
 
 def _check_same(request: RecreationRequest, present: Lineage | None, saved: SavedAccount) -> None:

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.command import Path
 from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.identity.restored_trees import lineage_of
@@ -16,6 +17,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of, check_path, path_text, user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.core.retention.commands import Provenance
 from raftmft.core.state import Refuse
 from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.agent import Agent
@@ -30,6 +32,7 @@ class SnapshotSelection(NamedTuple):
     """Selects the snapshot with the id `snapshot`, or else the newest one at or before `time_ms`.
 
     Without either, it selects `preferred` if the target has it, and otherwise the newest one that contains the path.
+    `preferred` is the snapshot of an unfinished restore of the tree, so it need not have any files.
     """
 
     time_ms: int | None = None
@@ -49,12 +52,15 @@ class SavedEntry(NamedTuple):
     digest: str
     target: bytes
     content: Manifest
+    provenance: Provenance
 
 
 class OpenSnapshot:
     """The snapshot of `target` that was selected for `path`. The methods raise RaftmftError.
 
-    `origin` identifies the user or folder of the path, and `notes` are lines for the administrator.
+    `origin` identifies the user or folder of the path, and `notes` are lines for the administrator. `is_empty` says
+    that it has no file there that a restore may return. `last_with_files` is then the id and time of another snapshot,
+    or None.
     """
 
     def __init__(
@@ -68,7 +74,26 @@ class OpenSnapshot:
         self.time_ms: int = selected["time_ms"]
         self.origin: int = selected["origin"]
         self.notes: list[str] = selected["notes"]
+        self.is_empty: bool = selected["is_empty"]
+        self.last_with_files: tuple[str, int] | None = selected["last_with_files"]
         self.is_foreign: bool = selected["cluster_id"] != cluster_id
+
+    def report_emptiness(self, command: str, selection: SnapshotSelection) -> None:
+        """Raises Rejected if the snapshot has no files, or adds a note if the administrator has selected it by its id.
+
+        `command` is the restore's command line, without the selection of a snapshot.
+        """
+        if not self.is_empty:
+            return
+        text = f"no file would come back: snapshot {self.id} of {iso(self.time_ms)} has none to restore in {self.path}"
+        if self.last_with_files:
+            other, time_ms = self.last_with_files
+            text += f"; the last one with files there is of {iso(time_ms)}, so run {command} --snapshot {other}"
+        else:
+            text += ", and no other snapshot was found that has any"
+        if not selection.snapshot:
+            raise Rejected(Code.NOT_FOUND, f"{text}; to restore without files, give --snapshot {self.id}")
+        self.notes.append(text)
 
     async def account(self) -> SavedAccount:
         """Returns the user or folder of the path."""
@@ -77,7 +102,10 @@ class OpenSnapshot:
     async def next_entries(self, limit: int) -> tuple[list[SavedEntry], list[tuple[int, str, int]]]:
         """Returns the next entries, beginning with the path itself, and (uid, name, origin) of their makers."""
         rows, makers = await self._agent.call(f"{_TASKS}:next_entries", {"limit": limit})
-        return [SavedEntry._make((tuple(row[0]), *row[1:-3], Manifest(*row[-3:]))) for row in rows], makers
+        return [
+            SavedEntry._make((tuple(path), *attributes, Manifest(size, depth, ids), Provenance.of(provenance)))
+            for path, *attributes, size, depth, ids, provenance in rows
+        ], makers
 
     async def absent(self, ids: Sequence[bytes]) -> Mapping[bytes, str]:
         """Returns one line for each chunk that the target does not have, without downloading any."""
@@ -111,6 +139,10 @@ async def open_snapshot(
         if kind != USER
         else [(one.name, present.origin, name) for one in account_names.former(name) if present]
     )
+
+    async def allows_any(entries: Sequence[Sequence[Any]]) -> bool:
+        return not all(machine.exclusions.find(Provenance.of(entry)) for entry in entries)
+
     async with access.open(target) as agent:
         selected = await agent.call(
             f"{_TASKS}:select",
@@ -122,6 +154,7 @@ async def open_snapshot(
                 "renames": renames,
                 **selection._asdict(),
             },
+            {"allows_any": allows_any},
         )
         if isinstance(selected, str):
             raise Rejected(Code.NOT_FOUND, selected)

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
@@ -12,7 +13,7 @@ from functools import partial
 from raftmft.core.command import Path
 from raftmft.core.fs.namespace import FILE
 from raftmft.core.identity.access.fields import USER, owner_of
-from raftmft.core.identity.restored_trees import lineage_of
+from raftmft.core.identity.restored_trees import COMPLETE, lineage_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text
@@ -30,6 +31,7 @@ from raftmft.features.backup.sources.snapshot import (
 from raftmft.features.backup.tasks.saved_account import root_path
 from raftmft.features.retention.file_restore.source import Supply
 from raftmft.node.runtime.errors import Rejected
+from raftmft.text.display import counted
 
 PAGE = 1000
 MAX_EXAMPLES = 10
@@ -87,6 +89,7 @@ class BackupSource:
                 one.content if one.kind == FILE and not one.content.problem() else None,
                 one.target,
                 0 if self.snapshot.is_foreign else one.version,
+                provenance=one.provenance,
             )
             for one in entries
         ]
@@ -104,15 +107,19 @@ class BackupSource:
         survey = TreeSurvey()
         request = RestoreRequest(self.snapshot.path, None)
         self.notes = notes = list(self.notes)
+        omitted = 0
         while page := await self.next_page():
             wanted = request.without_storage(page, self._machine.settings.level, notes)
-            files = [one for one in wanted if one.kind == FILE]
+            files = [one for one in wanted if one.kind == FILE and not self._machine.exclusions.find(one.provenance)]
+            omitted += sum(one.kind == FILE for one in wanted) - len(files)
             survey.files += len(files)
             survey.file_bytes += sum(one.size for one in files)
             for path, problem in (await self.missing(files)).items():
                 survey.unavailable += 1
                 if len(survey.examples) < MAX_EXAMPLES:
                     survey.examples.append(f"{self.snapshot.path}{path_text(path)}: {problem}")
+        if omitted:
+            notes.append(f"this leaves out {counted(omitted, 'file')} that an administrator has erased or removed")
         return survey
 
     async def _check_key(self, entries: Sequence[SavedEntry]) -> None:
@@ -159,9 +166,10 @@ class BackupSources:
                     Code.NOT_FOUND, f"the user {name} was renamed; begin the path with /{new}, also for older snapshots"
                 )
             raise Rejected(Code.NOT_FOUND, _removed(kind, name, request.backup))
-        selection = SnapshotSelection(request.time_ms, request.snapshot)
+        present = lineage_of(self._machine.catalog, kind, name)
+        is_recreating = present is not None and present.stage != COMPLETE
+        selection = SnapshotSelection(request.time_ms, request.snapshot, request.snapshot if is_recreating else "")
         async with self._open_snapshot(request.backup, request.path, selection) as snapshot:
-            present = lineage_of(self._machine.catalog, kind, name)
             if present is not None and not request.to and present.origin != snapshot.origin:
                 raise Rejected(
                     Code.CONFLICT,
@@ -169,7 +177,14 @@ class BackupSources:
                     "had the same name; to restore its files anyway, give their destination "
                     "with --to",
                 )
+            if request.is_recursive:
+                snapshot.report_emptiness(file_restore_command(request.path, request.backup, request.to), selection)
             yield BackupSource(snapshot, self._machine, self._chunks, is_recursive=request.is_recursive)
+
+
+def file_restore_command(path: str, target: str, to: str = "") -> str:
+    """Returns the command line that restores a directory from a backup."""
+    return shlex.join(["raftmft", "file", "restore", path, "--all", "--from", target, *(("--to", to) if to else ())])
 
 
 def _contents(files: Sequence[Wanted]) -> dict[Path, Manifest]:

@@ -5,18 +5,21 @@ The node calls `select` first. The other functions then use the state that it ha
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
-from dataclasses import dataclass
-from itertools import islice
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import astuple, dataclass
+from functools import partial
+from itertools import batched, islice
 from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import USER, owner_of
+from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.identity.restored_trees import EMPTY, Lineage, lineage_of
 from raftmft.core.levels import CURRENT
 from raftmft.core.machine.old_state import raise_in_place
+from raftmft.core.retention.commands import Provenance
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
@@ -26,19 +29,20 @@ from raftmft.features.backup.tasks.saved_account import read_account, root_path
 from raftmft.features.backup.tasks.task import Task
 from raftmft.features.backup.tasks.upkeep import retire_suspects
 from raftmft.repository.errors import BlobUnavailable, NoSnapshot, ObjectDamaged
-from raftmft.repository.snapshots import Snapshot, load_state, select_snapshot, snapshot_ids
-from raftmft.repository.trees import DIRECTORY, StateTrees, TreeEntry
+from raftmft.repository.snapshots import Snapshot, load_state, read_snapshot, select_snapshot, snapshot_ids
+from raftmft.repository.trees import DIRECTORY, StateTrees, Tree, TreeEntry
 from raftmft.text.display import clipped, counted
 
 MAX_SEARCHED = 1000
 """The number of snapshots that are searched for a path. Only the changed blocks of each state are downloaded."""
 HANDOVER_BYTES = 4 << 20
 """The size of the chunks that are passed to the node at a time."""
+CHECKED_AT_ONCE = 100
 
 
 @dataclass
 class _Loaded:
-    """A snapshot that contains the path. `entries` yields those that the node has not received yet."""
+    """A snapshot that contains the path."""
 
     snapshot: Snapshot
     trees: StateTrees
@@ -46,9 +50,16 @@ class _Loaded:
     policies: Policies
     path: str
     lineage: Lineage
+    tree: Tree
     top: TreeEntry
-    entries: Iterator[TreeEntry]
     directories: RenamedDirectories
+
+    def __post_init__(self) -> None:
+        self.unsent = self.entries()
+
+    def entries(self) -> Iterator[tuple[TreeEntry, Provenance]]:
+        """Yields the entries at and below the path."""
+        return self.trees.identified(self.tree, self.top, self.lineage.origin, self.snapshot.info.time_ms)
 
 
 def select(
@@ -65,11 +76,19 @@ def select(
     """Loads the snapshot that a SnapshotSelection describes, and returns its description, or else why there is none.
 
     `names` are the names of `path` within its home or folder. For `writer`, see `retire_suspects`.
-    The path has today's names, and `renames` says which ones a snapshot may have instead.
+    The path has today's names, and `renames` says which ones a snapshot may have instead. The callback
+    "allows_any" says whether a restore may return any of some entries.
     """
     task.repository.check_identity()
     try:
         loaded = _search(task, target, path, names, time_ms, snapshot, preferred, renames)
+        is_empty = loaded.snapshot.id != preferred and not _has_files(task, loaded)
+        last_with_files = None
+        if is_empty:
+            loaded.trees.close()
+            load = partial(_load, task, ids=[], path=path, names=names, renames=renames)
+            last_with_files = _last_with_files(task, loaded.snapshot.id, load)
+            loaded = load(loaded.snapshot) or loaded
     except NoSnapshot as error:
         return str(error)
     finally:
@@ -79,15 +98,14 @@ def select(
     notes = []
     if chosen.missing:
         notes.append(f"this snapshot is incomplete: the cluster could not supply {counted(chosen.missing, 'chunk')}")
-    is_empty = loaded.top.kind == DIRECTORY and next(loaded.trees.children(loaded.top), None) is None
-    if is_empty:
-        notes.append(f"{clipped(path)} is empty in this snapshot; to select an earlier one, give --as-of TIME")
     return {
         "id": chosen.id,
         "time_ms": chosen.info.time_ms,
         "cluster_id": chosen.info.cluster_id,
         "origin": loaded.lineage.origin,
         "notes": notes,
+        "is_empty": is_empty,
+        "last_with_files": last_with_files,
     }
 
 
@@ -103,11 +121,11 @@ def account(task: Task) -> Any:
 def next_entries(task: Task, limit: int) -> Any:
     """Returns the fields of the next SavedEntry objects, and (uid, name, origin) of those makers that still existed."""
     loaded: _Loaded = task.shared[__name__]
-    page = list(islice(loaded.entries, limit))
+    page = list(islice(loaded.unsent, limit))
     depth = len(loaded.top.path)
     makers = [
         (uid, name, lineage.origin)
-        for uid in {entry.maker for entry in page}
+        for uid in {entry.maker for entry, _ in page}
         for (name,) in loaded.catalog.rows("SELECT name FROM users WHERE uid = ?", uid)
         if (lineage := lineage_of(loaded.catalog, USER, name)) is not None
     ]
@@ -125,8 +143,9 @@ def next_entries(task: Task, limit: int) -> Any:
             entry.manifest.size,
             entry.manifest.depth,
             entry.manifest.ids,
+            astuple(provenance),
         )
-        for entry in page
+        for entry, provenance in page
     ], makers
 
 
@@ -172,10 +191,11 @@ def _search(
     if snapshot or time_ms is not None or not ids:
         chosen = select_snapshot(repository, as_of_ms=time_ms, snapshot_id=snapshot or None, incomplete=True)
         if (loaded := _load(task, chosen, ids, path, names, renames)) is None:
-            raise NoSnapshot(
-                f"{clipped(path)} is not in snapshot {chosen.id} of {iso(chosen.info.time_ms)}; check the "
-                f"path, or choose another snapshot from raftmft backup list {target}"
-            )
+            load = partial(_load, task, ids=[], path=path, names=names, renames=renames)
+            remedy = f"check the path, or choose another snapshot from raftmft backup list {target}"
+            if other := _last_with_files(task, chosen.id, load):
+                remedy = f"the last one with files there is of {iso(other[1])}, so give --snapshot {other[0]}"
+            raise NoSnapshot(f"{clipped(path)} is not in snapshot {chosen.id} of {iso(chosen.info.time_ms)}; {remedy}")
         return loaded
     searched = ids[::-1][:MAX_SEARCHED]
     for snapshot_id in searched:
@@ -193,6 +213,35 @@ def _search(
     raise NoSnapshot(
         f"{clipped(path)} is in no snapshot of {target} ({len(ids)} searched); check the name and the target"
     )
+
+
+def _has_files(task: Task, loaded: _Loaded) -> bool:
+    """Returns whether a restore of the path could return a file or link. The planner checks a single file."""
+    omitted = STORAGE if not loaded.top.path and not loaded.tree.is_folder else None
+    files = (
+        astuple(provenance)
+        for entry, provenance in loaded.entries()
+        if entry.kind != DIRECTORY and entry.path[:1] != omitted
+    )
+    pages = batched(files, CHECKED_AT_ONCE, strict=False)
+    return loaded.top.kind != DIRECTORY or any(task.ask("allows_any", page) for page in pages)
+
+
+def _last_with_files(task: Task, chosen: str, load: Callable[[Snapshot], _Loaded | None]) -> tuple[str, int] | None:
+    """Returns the id and time of the last snapshot with files at the path, preferably one before `chosen`."""
+    newest_first = [other for other in reversed(snapshot_ids(task.repository)) if other != chosen]
+    for other in sorted(newest_first, key=lambda other: other > chosen)[:MAX_SEARCHED]:
+        try:
+            snapshot = read_snapshot(task.repository, other)
+            loaded = load(snapshot) if snapshot.info.files else None
+        except RaftmftError:
+            task.repository.check_identity()  # Skip an unreadable snapshot, but not an unreachable target.
+            continue
+        if loaded is not None:
+            with closing(loaded.trees):
+                if _has_files(task, loaded):
+                    return other, snapshot.info.time_ms
+    return None
 
 
 def _load(
@@ -235,6 +284,4 @@ def _load(
         if tree is None or lineage is None or saved is None or (top := trees.lookup(tree, saved)) is None:
             return None
         cleanup.pop_all()
-        return _Loaded(
-            snapshot, trees, catalog, Policies(state, settings), path, lineage, top, trees.walk(top), directories
-        )
+        return _Loaded(snapshot, trees, catalog, Policies(state, settings), path, lineage, tree, top, directories)

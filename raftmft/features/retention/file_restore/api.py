@@ -93,7 +93,7 @@ class FileRestoresApi:
                 OPERATOR,
                 query=(
                     Field("after", "whole", "only steps after this number"),
-                    Field("undone", "flag", "only steps that have a problem or leave a newer entry in place"),
+                    Field("undone", "flag", "only steps that have a problem or change nothing"),
                     limit_field("steps", PAGE, high=PAGE),
                 ),
             ),

@@ -19,7 +19,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.commands import RestoreRecord
 from raftmft.core.retention.restore.entries import RestoreRequest
-from raftmft.core.retention.restore.plan import CHANGES, Places, RestorePlan, RestoreStep
+from raftmft.core.retention.restore.plan import CHANGES, OMIT, Places, RestorePlan, RestoreStep
 from raftmft.core.retention.restore.planner import DELETING, Planner
 from raftmft.core.rules import holds
 from raftmft.core.rules.commands import EventsHold
@@ -31,7 +31,6 @@ from raftmft.features.retention.file_restore.execution import MAX_BATCH_FILES, E
 from raftmft.features.retention.file_restore.source import FileRestoreSource, OpenSource
 from raftmft.features.retention.file_restore.support import for_each, scratch_database
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
-from raftmft.node.config.impact import some_of
 from raftmft.node.config.view import read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.tasks import contain
@@ -181,16 +180,15 @@ class RestoreJob:
                 await self._blocking(planner.compare)
             await self._mark_missing(source)
             await self._blocking(planner.check_limits)
-            if recalled := await self._blocking(planner.recalled):
-                self.notes.append(
-                    f"this includes what an administrator has removed or moved: {some_of(recalled)}; "
-                    "run raftmft file remove afterward if users must not get it"
-                )
         if held := len(await self._undone_events(planner.places)):
             self.notes.append(
                 f"this holds {counted(held, 'unfinished event')} of later changes; see raftmft event list --held"
             )
         self.totals = await self._blocking(self._plan.totals)
+        if omitted := self.totals[OMIT]:
+            self.notes.append(
+                f"this leaves out {counted(omitted, 'entry', 'entries')} that an administrator has erased or removed"
+            )
         self.places = planner.places
         return planner.places
 

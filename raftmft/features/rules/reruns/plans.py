@@ -11,7 +11,6 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.audit.kinds import REMOVED_BY_RESTORE
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.core.retention.trash import recall_of
 from raftmft.core.rules.detached import stored
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.reruns.commands import ResentFile
@@ -209,25 +208,8 @@ class Planner:
             there, digest = self._view.rows("SELECT version, digest FROM inodes WHERE id = ?", inode)[0]
             if there == version or (digest and digest == content.digest):
                 raise Refuse(Code.CONFLICT, f"the file is still at {location}; it can be downloaded again")
-        self._check_not_recalled(location, content)
         self._warn_of_recalls(key)
-        self._plan.files = [ResentFile(key, version, location, content.size, content.digest)]
-
-    def _check_not_recalled(self, location: str, content: Content) -> None:
-        _, tree, names = self._view.fs.browser.locate(location)
-        for (version,) in self._view.rows(
-            "SELECT version FROM kept WHERE tree = ? AND path = ? AND size = ? AND digest = ? ORDER BY at DESC LIMIT 1",
-            tree.uid,
-            path_text(names),
-            content.size,
-            content.digest,
-        ):
-            if recall := recall_of(self._view.fs.namespace, version):
-                raise Refuse(
-                    Code.CONFLICT,
-                    f"{recall[0]} has removed this file from {location}; if that was a "
-                    "mistake, run raftmft file restore",
-                )
+        self._plan.files = [ResentFile(key, version, location, content.size, content.digest, time_ms=download.time_ms)]
 
     def _warn_of_recalls(self, upload: int) -> None:
         warnings = [

@@ -160,6 +160,7 @@ class ResendApi(Previews):
             self._describe(plan, machine.rule_runs.rule(plan.rule.name))
             self._warn_of_corrections(plan, plan.rule, force)
         async for file in Walk().over(plan.files, 4 * QUERY_COST):
+            machine.resends.check_not_excluded(file)
             machine.resends.check_complete(file)
             if (
                 plan.rule
