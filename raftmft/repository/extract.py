@@ -11,7 +11,7 @@ import errno
 import os
 import sqlite3
 import stat
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from itertools import chain
@@ -23,6 +23,7 @@ from raftmft.core.sqlite_errors import describe
 from raftmft.errors import ConfigError
 from raftmft.repository.destination import Destination, confined_target
 from raftmft.repository.errors import ObjectDamaged, RepositoryError
+from raftmft.repository.excluded import Omissions
 from raftmft.repository.file_writer import FILE_COST_BYTES, File, FileWriter, Unreadable, failure_line, names_of
 from raftmft.repository.processes import Send, run_forked
 from raftmft.repository.repository import Repository
@@ -397,12 +398,24 @@ def _kept_files(state: StateTrees, selection: ExtractionPath, versions: bool, tr
             yield _numbered(kept, (top, selection.tree.label.encode(), *names))
 
 
-def event_files(state: StateTrees, paths: Sequence[Names]) -> Iterator[File]:
+def event_files(state: StateTrees, paths: Sequence[Names], excluded: Container[KeptFile] = ()) -> Iterator[File]:
     """Yields what only unfinished events have at and below these paths or, without any, even in removed trees."""
     for kept in state.event_files():
         names = _names_in(kept.path)
-        if not paths or any(names[1:][: len(path)] == path for path in paths):
+        if kept not in excluded and is_selected(names[1:], paths):
             yield _numbered(kept, (EVENTS, *names))
+
+
+def is_selected(names: Names, paths: Sequence[Names]) -> bool:
+    """Returns whether an entry is at or below any of the paths. No path selects everything."""
+    return not paths or any(names[: len(path)] == path for path in paths)
+
+
+def omitted_paths(omitted: Omissions, paths: Sequence[Names], *, has_kept: bool) -> list[str]:
+    """Returns the selected files and links that are left out. `has_kept` says whether kept content is selected."""
+    found = [one.path for one in omitted.entries if one.kind != DIRECTORY and (one.inode or has_kept)]
+    found += ["/" + file.path.split("/", 2)[-1] for file in omitted.event_files]
+    return sorted({path for path in found if is_selected(_names_in(path), paths)})
 
 
 def _names_in(path: str) -> Names:

@@ -40,6 +40,11 @@ def history_of(snapshot: Snapshot) -> ClusterAncestry:
     return ClusterAncestry(snapshot.info.cluster_id, snapshot.ancestors)
 
 
+def is_related(one: Snapshot, other: Snapshot) -> bool:
+    """Returns whether two snapshots descend from the same cluster."""
+    return not {one.info.cluster_id, *one.ancestors}.isdisjoint({other.info.cluster_id, *other.ancestors})
+
+
 def continues(later: Snapshot, earlier: Snapshot) -> bool:
     """Returns whether the state in `later` is known to have developed from that in `earlier`."""
     return later.info.index > earlier.info.index and not history_of(later).divergence(earlier)

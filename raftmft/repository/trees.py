@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -71,7 +71,10 @@ class TreeEntry(NamedTuple):
 
 
 class KeptFile(NamedTuple):
-    """A previous version or an entry of the trash. `path` is escaped as in the audit log and begins with a slash."""
+    """A previous version or an entry of the trash. `path` is escaped as in the audit log and begins with a slash.
+
+    `time_ms` is when it had that path.
+    """
 
     path: str
     version: int
@@ -80,6 +83,7 @@ class KeptFile(NamedTuple):
     mtime: int
     digest: str
     manifest: Manifest
+    time_ms: int
 
 
 class StateTrees:
@@ -127,6 +131,13 @@ class StateTrees:
     def tree(self, label: str) -> Tree | None:
         """Returns the home USER or the shared folder :FOLDER, or None if there is none."""
         return next((tree for tree in self.trees() if tree.label == label), None)
+
+    def trees_with(self, versions: Iterable[int]) -> set[int]:
+        """Returns the ids of the trees that have any of these versions."""
+        query = (
+            "SELECT uid FROM inodes WHERE version = ?1 AND version > 0 UNION SELECT tree FROM kept WHERE version = ?1"
+        )
+        return {tree for version in versions for (tree,) in self._rows(query, version)}
 
     def division(self, tree: Tree) -> Division:
         """Returns the granted subdirectories of a tree."""
@@ -187,13 +198,13 @@ class StateTrees:
         """Yields the previous versions and the trash of a tree."""
         after = -1 << 63
         while rows := self._rows(
-            "SELECT path, version, file, mode, mtime, digest, size, depth, ids FROM kept "
+            "SELECT path, version, time_ms, file, mode, mtime, digest, size, depth, ids FROM kept "
             f"WHERE tree = ? AND version > ? ORDER BY version LIMIT {PAGE}",
             tree.id,
             after,
         ):
-            for path, after, file, mode, mtime, digest, *content in rows:
-                yield KeptFile(path, after, file == 0, mode, mtime, digest, Manifest(*content))
+            for path, after, time_ms, file, mode, mtime, digest, *content in rows:
+                yield KeptFile(path, after, file == 0, mode, mtime, digest, Manifest(*content), time_ms - 1)
 
     def event_files(self) -> Iterator[KeptFile]:
         """Yields the content of unfinished events that no current file has, with paths like /EVENT/USER/path.
@@ -206,7 +217,7 @@ class StateTrees:
         ]
         query = _EVENT_FILES.format(rows=" UNION ALL ".join(selects))
         for event, location, version, time, digest, *content in self._rows(query):
-            yield KeptFile(f"/{event}{location}", version, False, 0o600, time, digest, Manifest(*content))
+            yield KeptFile(f"/{event}{location}", version, False, 0o600, time, digest, Manifest(*content), 1000 * time)
 
     def _listing(self, directory: TreeEntry, columns: str, condition: str) -> Iterator[Any]:
         after = b""

@@ -33,6 +33,7 @@ from raftmft.core.fs.commands import ArchivedFile, Precondition
 from raftmft.core.links.commands import Addressee
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.core.retention.commands import Provenance
 from raftmft.core.rules.reruns.commands import ResentFile
 from raftmft.wire.frames import FrameError, unpack
 
@@ -43,6 +44,7 @@ MAX_OUTCOME_DEPTH = 16
 _INT_MIN = -(1 << 63)
 _MAX_INT = (1 << 63) - 1
 _NESTED = (
+    Provenance,
     Attrs,
     CommandId,
     Manifest,

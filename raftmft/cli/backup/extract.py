@@ -24,6 +24,7 @@ from raftmft.repository.storage.locations import StorageLocation, open_storage
 from raftmft.text.display import counted
 
 if TYPE_CHECKING:
+    from raftmft.repository.excluded import Omissions
     from raftmft.repository.extract import ExtractReport
     from raftmft.repository.keys import RepositoryKeys
 
@@ -97,6 +98,9 @@ def extract(
     is unpacked into the temporary directory (TMPDIR) meanwhile.
     """
     from raftmft.core.machine.old_state import raise_in_place
+    from raftmft.core.recalls.exclusions import EXCLUDED
+    from raftmft.repository.excluded import leave_out, omissions
+    from raftmft.repository.extract import omitted_paths
     from raftmft.repository.snapshots import cluster_key_of, load_state, select_snapshot
 
     if as_of is not None and snapshot_id is not None:
@@ -123,7 +127,20 @@ def extract(
             load_state(repository, snapshot, scratch / STATE)
             raise_in_place(scratch / STATE)
             cluster_key = cluster_key_of(repository, snapshot)
-        report = _extract(place, repository.keys, cluster_key, scratch, names, Path(to), versions, trash, on_failure)
+            omitted = omissions(repository, snapshot, scratch / STATE)
+        leave_out(scratch / STATE, omitted.entries)
+        left_out = omitted_paths(omitted, names, has_kept=versions or trash)
+        for path in left_out:
+            click.echo(f"left out: {path}: {EXCLUDED}", err=True)
+        if omitted.unreadable:
+            click.echo(
+                f"Warning: the newer snapshot {omitted.unreadable[0]} cannot be read, so files that were erased or "
+                "removed shortly before it may be extracted.",
+                err=True,
+            )
+        report = _extract(
+            place, repository.keys, cluster_key, scratch, names, Path(to), versions, trash, omitted, on_failure
+        )
     moment = f"{datetime.fromtimestamp(snapshot.info.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
     result = {
         "snapshot": snapshot.id,
@@ -132,6 +149,7 @@ def extract(
         "to": click.format_filename(Path(to).absolute()),
         **asdict(report),
         "failures": failures,
+        "left_out": len(left_out),
     }
     del result["total_bytes"]
     links = f" and {counted(report.links, 'symbolic link')}" if report.links else ""
@@ -163,6 +181,7 @@ def _extract(
     to: Path,
     versions: bool,
     trash: bool,
+    omitted: Omissions,
     on_failure: Callable[[str], None],
 ) -> ExtractReport:
     from raftmft.cluster.certificates import unseal
@@ -203,7 +222,7 @@ def _extract(
             cores=usable_cores(),
             versions=versions,
             trash=trash,
-            of_events=list(extraction.event_files(state, paths)),
+            of_events=list(extraction.event_files(state, paths, omitted.event_files)),
             on_failure=on_failure,
             progress=show_progress,
         )

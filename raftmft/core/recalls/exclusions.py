@@ -37,6 +37,7 @@ _IS_PRESENT = f"""
     WHERE version = :version AND actor IS NULL AND {origin_sql("kept.tree")} = :origin"""
 _AT_PATH = "origin = :origin AND path = :path AND content = :content AND (version = :version OR time_ms > :time_ms)"
 _SAME_VERSION = "version = :version AND version != 0 AND :content IN (content, '') AND (origin = :origin OR {})"
+_IN_ANY_TREE = "is_erased AND inode != 0"
 _SAME_MTIME = "origin = :origin AND content = :content AND mtime = :mtime AND time_ms > :time_ms"
 
 
@@ -120,6 +121,13 @@ class Exclusions:
         """Returns the origin of a home or folder."""
         return int(self._state.db.execute(f"SELECT {origin_sql('?1')}", (tree,)).fetchone()[0])
 
+    def scope(self) -> tuple[set[int], Iterator[int]]:
+        """Returns the origins that have rows, and the versions that are also excluded in other trees."""
+        db = self._state.db
+        origins = {origin for (origin,) in db.execute(f"SELECT DISTINCT origin FROM {self.table}")}
+        versions = db.execute(f"SELECT version FROM {self.table} WHERE {_IN_ANY_TREE}")
+        return origins, (version for (version,) in versions)
+
     def last_erasure_ms(self) -> int:
         """Returns the state's time at the latest erasure, or 0 if there was none."""
         return int(self._state.db.execute(f"SELECT max(time_ms) FROM {self.table} WHERE is_erased").fetchone()[0] or 0)
@@ -143,7 +151,7 @@ class Exclusions:
         return at_path
 
     def _related(self, entry: Provenance, values: dict[str, object]) -> Iterator[Exclusion]:
-        yield self._strongest(_SAME_VERSION.format("is_erased AND inode != 0"), values)
+        yield self._strongest(_SAME_VERSION.format(_IN_ANY_TREE), values)
         if entry.size:
             yield self._strongest(_SAME_MTIME, values)
         names = entry.path.split("/")[1:]

@@ -6,7 +6,6 @@ upgrade between two snapshots is therefore no difference.
 
 from __future__ import annotations
 
-import shutil
 import sqlite3
 import time
 from collections.abc import Callable, Iterator
@@ -14,27 +13,22 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from raftmft.core import levels
 from raftmft.core.commands import AdminDid, Command
-from raftmft.core.machine.old_state import raise_in_place
-from raftmft.core.machine.state_machine import discard, open_reader
+from raftmft.core.machine.state_machine import open_reader
 from raftmft.core.state import Refuse
 from raftmft.core.web_accounts.password_tokens import INVITATION
-from raftmft.errors import ConfigError, ProgramTooOld, RaftmftError
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.saved_state import ACTOR, Revocation, SavedState
 from raftmft.node.host.settings import Settings
+from raftmft.repository.excluded import newer_snapshots, newer_state
 from raftmft.repository.history import continues, history_of
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import (
     Snapshot,
-    load_state,
     matching_id,
-    rank_of,
     read_snapshot,
-    read_snapshots,
     snapshot_ids,
-    time_of,
 )
 from raftmft.server.offline.comparison import authorities, lost_secrets, reach
 from raftmft.server.offline.comparison.accounts import AccountComparison
@@ -106,12 +100,9 @@ def of_snapshot(
     It is compared with the snapshot `compare_with`, or else with the newest readable one that continues it. Raises
     RaftmftError or OSError.
     """
-    ids = snapshot_ids(repository)
-    later = [name for name in ids if time_of(name) >= time_of(snapshot.id) and name != snapshot.id]
-    found = [one for one in read_snapshots(repository, later) if rank_of(*one) > rank_of(snapshot.id, snapshot)]
-    found.sort(key=lambda one: rank_of(*one), reverse=True)
+    found = newer_snapshots(repository, snapshot)
     if compare_with is not None:
-        named = read_snapshot(repository, matching_id(repository, ids, compare_with))
+        named = read_snapshot(repository, matching_id(repository, snapshot_ids(repository), compare_with))
         candidates: list[tuple[str, Snapshot | RaftmftError]] = [(named.id, named)]
     else:
         candidates = [(name, one) for name, one in found if not isinstance(one, Snapshot) or continues(one, snapshot)]
@@ -152,26 +143,17 @@ def of_snapshot(
 def _compared(
     repository: Repository, newer: Snapshot, restored: SavedState, state: Path, settings: Settings
 ) -> Differences:
-    if newer.info.level > levels.CURRENT.newest:
-        raise ProgramTooOld(levels.too_old(newer.info.level, levels.CURRENT.newest))
-    copy = state.with_name("newer.db")
     now_ms = max(time.time_ns() // 1_000_000, restored.state.now_ms)
-    try:
-        shutil.copyfile(state, copy)  # Only the blocks that differ are then downloaded.
-        load_state(repository, newer, copy)
-        raise_in_place(copy)
-        with _opened(copy) as lost:
-            accounts = AccountComparison(restored, lost, now_ms)
-            revocations = [*accounts.revocations(), *authorities.revocations(restored, lost, now_ms)]
-            return Differences(
-                list(reach.differences(restored, lost, newer.host, settings)),
-                list(_locked_out(restored, lost, accounts)),
-                0,
-                newer.id,
-                revocations,
-            )
-    finally:
-        discard(str(copy))
+    with newer_state(repository, newer, state) as copy, _opened(copy) as lost:
+        accounts = AccountComparison(restored, lost, now_ms)
+        revocations = [*accounts.revocations(), *authorities.revocations(restored, lost, now_ms)]
+        return Differences(
+            list(reach.differences(restored, lost, newer.host, settings)),
+            list(_locked_out(restored, lost, accounts)),
+            0,
+            newer.id,
+            revocations,
+        )
 
 
 def _locked_out(restored: SavedState, lost: SavedState, accounts: AccountComparison) -> Iterator[str]:
