@@ -28,6 +28,7 @@ class ExcludedEntry(NamedTuple):
     """A file, link or directory, or else a kept version, whose `inode` and `parent` are 0. `path` is /USER/path."""
 
     reason: Exclusion
+    tree: int
     path: str
     kind: int
     version: int
@@ -47,26 +48,28 @@ def excluded_entries(state: StateTrees, record: Exclusions) -> Iterator[Excluded
     own = record_of(state)
     origins, versions = record.scope()
     moved = state.trees_with(versions)
-    time_ms = State(state.db).now_ms
-    for tree in state.trees():
+    for tree in state.trees() + state.removed_trees():
         origin = own.origin_of(tree.id)
-        if (origin not in origins and tree.id not in moved) or (root := state.lookup(tree)) is None:
+        if origin not in origins and tree.id not in moved:
             continue
-        for entry, provenance in state.identified(tree, root, origin, time_ms):
+        root = state.lookup(tree)
+        for entry, provenance in state.identified(tree, root, origin) if root else ():
             if entry.path and (reason := record.find(provenance)):
                 path = f"/{tree.label}{provenance.path}"
                 parent = provenance.inodes[-2]
-                yield ExcludedEntry(reason, path, entry.kind, entry.version, entry.inode, parent, entry.path[-1])
+                yield ExcludedEntry(
+                    reason, tree.id, path, entry.kind, entry.version, entry.inode, parent, entry.path[-1]
+                )
         for kept in state.kept(tree):
             if reason := record.find(_provenance(kept, origin, kept.path)):
-                yield ExcludedEntry(reason, f"/{tree.label}{kept.path}", FILE, kept.version)
+                yield ExcludedEntry(reason, tree.id, f"/{tree.label}{kept.path}", FILE, kept.version)
 
 
-def is_excluded_event_file(state: StateTrees, record: Exclusions, file: KeptFile) -> bool:
-    """Returns whether one of `StateTrees.event_files` is excluded."""
-    label, _, path = file.path.split("/", 2)[-1].partition("/")
+def find_event_file(state: StateTrees, record: Exclusions, file: KeptFile) -> Exclusion:
+    """Returns whether one of `StateTrees.event_files` is excluded, and why."""
+    label, _, path = file.location[1:].partition("/")
     tree = state.tree(label)
-    return bool(record.find(_provenance(file, record_of(state).origin_of(tree.id) if tree else 0, f"/{path}")))
+    return record.find(_provenance(file, record_of(state).origin_of(tree.id) if tree else 0, f"/{path}"))
 
 
 def _provenance(file: KeptFile, origin: int, path: str) -> Provenance:
@@ -124,7 +127,7 @@ def omissions(repository: Repository, snapshot: Snapshot, state: Path) -> Omissi
     def by_record_in(path: Path) -> Omissions:
         with closing(StateTrees(state)) as saved, closing(StateTrees(path)) as newest:
             record = record_of(newest)
-            of_events = [file for file in saved.event_files() if is_excluded_event_file(saved, record, file)]
+            of_events = [file for file in saved.event_files() if find_event_file(saved, record, file)]
             return Omissions(list(excluded_entries(saved, record)), of_events, unreadable)
 
     for name, newer in newer_snapshots(repository, snapshot):

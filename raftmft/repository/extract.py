@@ -414,7 +414,7 @@ def is_selected(names: Names, paths: Sequence[Names]) -> bool:
 def omitted_paths(omitted: Omissions, paths: Sequence[Names], *, has_kept: bool) -> list[str]:
     """Returns the selected files and links that are left out. `has_kept` says whether kept content is selected."""
     found = [one.path for one in omitted.entries if one.kind != DIRECTORY and (one.inode or has_kept)]
-    found += ["/" + file.path.split("/", 2)[-1] for file in omitted.event_files]
+    found += [file.location for file in omitted.event_files]
     return sorted({path for path in found if is_selected(_names_in(path), paths)})
 
 

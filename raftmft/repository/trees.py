@@ -15,6 +15,7 @@ from raftmft.core.recalls.exclusions import content_key
 from raftmft.core.retention.commands import Provenance
 from raftmft.core.retention.enforcement.removed_trees import IS_REMOVED
 from raftmft.core.sqlite_errors import failure
+from raftmft.core.state import State
 from raftmft.repository.errors import ObjectDamaged
 
 DIRECTORY = 0
@@ -84,6 +85,11 @@ class KeptFile(NamedTuple):
     digest: str
     manifest: Manifest
     time_ms: int
+
+    @property
+    def location(self) -> str:
+        """The path of an event's file without the event's number."""
+        return "/" + self.path.split("/", 2)[-1]
 
 
 class StateTrees:
@@ -182,10 +188,9 @@ class StateTrees:
                 levels.append(self.children(entry, plain_files=plain_files))
                 above.append(entry.inode)
 
-    def identified(
-        self, tree: Tree, top: TreeEntry, origin: int, time_ms: int
-    ) -> Iterator[tuple[TreeEntry, Provenance]]:
-        """Like `walk`, with the provenance of each entry. `time_ms` is the time of the state."""
+    def identified(self, tree: Tree, top: TreeEntry, origin: int) -> Iterator[tuple[TreeEntry, Provenance]]:
+        """Like `walk`, with the provenance of each entry."""
+        time_ms = State(self.db).now_ms
         inodes = [above.inode for depth in range(len(top.path)) if (above := self.lookup(tree, top.path[:depth]))]
         for entry in self.walk(top):
             inodes[len(entry.path) :] = [entry.inode]

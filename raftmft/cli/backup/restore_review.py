@@ -96,6 +96,7 @@ def difference_lines(differences: Differences) -> list[str]:
         "Secrets that only a key export can restore:": differences.secrets,
         "How clients reach the cluster:": differences.clients,
         "Who can log in:": differences.logins,
+        "Files that an administrator erased or removed later:": [*differences.files.done, *differences.files.left],
         f"Access that was revoked by the time of snapshot {differences.compared}:": revocations,
     }
     lines = [
@@ -117,6 +118,7 @@ def describe(differences: Differences, apply: bool | None) -> dict[str, Any]:
     return {
         "differences": {"clients": differences.clients, "logins": differences.logins},
         "lost_secrets": differences.secrets,
+        "erased_files": {"repeated": differences.files.done, "manual": differences.files.left},
         "newer_snapshots": differences.newer,
         "revocations_from": differences.compared or None,
         "revocations": [

@@ -75,9 +75,10 @@ class RestoredTrees:
             [Change("add", kind, name, {"enabled": False} if kind == USER else {})], command.actor
         )
         (tree,) = db.execute(_TREES[kind], (name,)).fetchone()
+        # A removed tree has a policy as long as it has trash, whose erasure needs the origin.
         db.execute(
             "DELETE FROM restored_trees WHERE tree NOT IN (SELECT uid FROM users WHERE uid = tree UNION ALL "
-            "SELECT id FROM folders WHERE id = tree)"
+            "SELECT id FROM folders WHERE id = tree UNION ALL SELECT tree FROM policies)"
         )
         db.execute(
             "INSERT INTO restored_trees VALUES (?,?,?,?)", (tree, command.origin, clipped(command.snapshot), EMPTY)

@@ -230,6 +230,7 @@ class Domains:
             self.logo,
             self._acme,
             self.file_restore,
+            self.exclusions,
             self.imports,
             self.expectations,
             self.resumable,

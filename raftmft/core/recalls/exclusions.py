@@ -22,13 +22,15 @@ from collections.abc import Iterator
 from enum import IntEnum
 from itertools import accumulate
 
-from raftmft.core.command import RELEASE_0_7
+from raftmft.core.command import RELEASE_0_7, Handlers
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of
+from raftmft.core.recalls.commands import ExclusionRow, ExclusionsAdopt
 from raftmft.core.recalls.tables import CONTENT_KEY, EXCLUDE, RECALLED_ROWS, WHOLE_PATH, origin_sql
 from raftmft.core.retention.commands import Provenance
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
+from raftmft.core.values import NoValue
 
 EXCLUDED = "an administrator has erased it, or removed it from this place"
 _IS_PRESENT = f"""
@@ -65,6 +67,7 @@ class Exclusions:
     def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
+        self.handlers: Handlers = {ExclusionsAdopt: self._adopt}
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add_inode(self, inode: int, path: str, *, is_erased: bool) -> None:
@@ -97,13 +100,18 @@ class Exclusions:
         for key in (path or "/", f"{parent}/{name}") if parent else (path or "/",):
             self._add(f"VALUES (?, ?, '', {WHOLE_PATH}, 0, 0, ?, 1)", self.origin_of(tree), key, self._state.now_ms)
 
+    def _adopt(self, command: ExclusionsAdopt) -> NoValue:
+        for row in command.rows:
+            self._add("VALUES (?,?,?,?,?,?,?,?)", *row)
+        return {}
+
     def _add(self, select: str, *values: object) -> None:
         if self._settings.level >= RELEASE_0_7:
             self._state.db.execute(EXCLUDE.format(select), values)
 
     def _inode_at(self, tree: int, path: str) -> int:
         db = self._state.db
-        (inode,) = db.execute("SELECT home FROM users WHERE uid = ?", (tree,)).fetchone() or (tree,)
+        (inode,) = db.execute("SELECT home FROM users WHERE uid = ?", (tree,)).fetchone() or (min(tree, 0),)
         for name in bytes_of(path).split(b"/")[1:]:
             found = db.execute("SELECT inode FROM dentries WHERE parent = ? AND name = ?", (inode, name)).fetchone()
             if found is None:
@@ -120,6 +128,10 @@ class Exclusions:
     def origin_of(self, tree: int) -> int:
         """Returns the origin of a home or folder."""
         return int(self._state.db.execute(f"SELECT {origin_sql('?1')}", (tree,)).fetchone()[0])
+
+    def rows(self) -> Iterator[ExclusionRow]:
+        """Yields the whole record."""
+        return self._state.db.execute(f"SELECT * FROM {self.table}")
 
     def scope(self) -> tuple[set[int], Iterator[int]]:
         """Returns the origins that have rows, and the versions that are also excluded in other trees."""

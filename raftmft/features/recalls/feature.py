@@ -5,7 +5,6 @@ from __future__ import annotations
 from raftmft.features.backup.feature import BackupFeature
 from raftmft.features.base import Feature
 from raftmft.features.recalls.api import RecallsApi
-from raftmft.features.recalls.revocations import revocations
 from raftmft.features.transfers.feature import TransfersFeature
 from raftmft.node.api.operations import ApiOperation
 
@@ -14,7 +13,6 @@ class RecallsFeature(Feature):
     """Has no configuration and no background work."""
 
     panel = "recalls"
-    revocations = staticmethod(revocations)
 
     def operations(self) -> list[ApiOperation]:
         features = self._node.features

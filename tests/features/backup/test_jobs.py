@@ -55,6 +55,14 @@ def test_only_the_most_recent_missed_run_is_due():
     assert schedule.due(replace(HOURLY, settings=TargetSettings("/mnt")), after(200)) is None
 
 
+def test_an_erasure_makes_one_run_due_after_a_pause():
+    target = replace(HOURLY, good_ms=after(1))
+    assert schedule.due(target, after(5), erased_ms=after(5)) is None
+    assert schedule.due(target, after(6), erased_ms=after(5)) == ("run", after(6))
+    assert schedule.due(replace(target, due_ms=after(6)), after(7), erased_ms=after(5)) is None
+    assert schedule.due(replace(target, good_ms=after(6)), after(7), erased_ms=after(5)) is None
+
+
 def test_a_failed_run_is_repeated_a_few_times():
     failed = replace(HOURLY, failed_runs=1, failed_ms=after(1))
     assert schedule.due(failed, after(10)) is None

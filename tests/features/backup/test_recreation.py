@@ -20,11 +20,13 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.levels import CURRENT, FULL_BACKUPS
 from raftmft.core.retention.enforcement.policies import OFF
+from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.features.accounts.document import MISSING_SEED
 from raftmft.features.backup.sources.api import RecreationApi
 from raftmft.features.backup.sources.recreation import Recreation
 from raftmft.features.backup.sources.source import BackupSources
 from raftmft.node.api.operations import V1, Caller
+from raftmft.node.runtime.errors import Rejected
 from tests.support.core.machine_world import MEMBERS, World, content, key_line, path
 from tests.support.database_images import copy_state
 from tests.support.node.api_world import Client
@@ -62,7 +64,8 @@ class Backed(Cluster):
 
     @asynccontextmanager
     async def open(self, _: str) -> AsyncIterator[Any]:
-        async def call(name: str, arguments: dict[str, Any] | None = None) -> Any:
+        async def call(name: str, arguments: dict[str, Any] | None = None, callbacks: Any = None) -> Any:
+            task.ask = lambda callback, *values: trio.from_thread.run(callbacks[callback], *values)
             module, function = name.split(":")
             value = await trio.to_thread.run_sync(
                 partial(getattr(importlib.import_module(module), function), task, **arguments or {})
@@ -387,3 +390,46 @@ async def test_access_for_a_later_member_is_confirmed_before_the_folder_is_recre
     divided.restores.confirmation = refusal.json["confirmation"]
     await divided.restore("folder inbox")
     assert len(divided.machine.catalog.grants_of("inbox")) == 2
+
+
+def empty_the_home(w: Backed) -> tuple[str, str]:
+    """Returns a snapshot in which acme has a file, and the newest one, in which it has only a directory."""
+    w.change("set user acme", quota_bytes=0, networks="")
+    session = w.login("acme")
+    w.ok(c.Mkdir(session, path("out")))
+    w.put(session, "out/a")
+    with_file = w.back_up()
+    w.ok(c.Remove(session, path("out/a")))
+    w.back_up()
+    return with_file, w.back_up()
+
+
+async def test_a_user_is_recreated_without_its_files_only_on_request(w: Backed) -> None:
+    with_file, empty = empty_the_home(w)
+    w.change("remove user acme")
+    command = f"raftmft user restore acme --from offsite --snapshot {with_file}"
+    assert command in (await w.refused("user acme"))[1]
+    assert w.show("user acme") is None
+    assert (await w.start("user acme", snapshot=with_file, dry_run=True))["files"] == 1
+    assert has_warning(await w.start("user acme", snapshot=empty), "no file would come back", command)
+
+
+@pytest.mark.parametrize("time_ms", [None, repositories.START_MS + 2 * repositories.HOUR_MS])
+async def test_a_snapshot_without_files_is_refused_with_the_last_one_that_has_some(w: Backed, time_ms: int) -> None:
+    with_file, _ = empty_the_home(w)
+    sources = BackupSources(w.machine, w, NoContent())
+    with pytest.raises(Rejected, match=f"run raftmft file restore /acme/out --all --from t --snapshot {with_file}"):
+        async with sources.open(RestoreRequest("/acme/out", time_ms, "t", is_recursive=True)):
+            pass
+
+
+async def test_a_snapshot_whose_files_are_all_excluded_is_not_recommended(w: Backed) -> None:
+    empty_the_home(w)
+    w.now_ms += 1
+    w.ok(c.PathErase("/acme/out"))
+    for (version,) in w.machine.catalog.rows("SELECT version FROM kept"):
+        w.ok(c.FileErase("/acme/out/a", 0, version))
+    sources = BackupSources(w.machine, w, NoContent())
+    with pytest.raises(Rejected, match="no other snapshot was found"):
+        async with sources.open(RestoreRequest("/acme/out", None, "t", is_recursive=True)):
+            pass

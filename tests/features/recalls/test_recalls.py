@@ -11,8 +11,6 @@ from raftmft.core.outcome import Code
 from raftmft.core.recalls.queries import AT_ONCE
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.features.recalls import api
-from raftmft.node.config.saved_state import SavedState
-from raftmft.server.offline.comparison import authorities
 from tests.support.core import inspections
 from tests.support.core.expectations_world import Expecting
 from tests.support.core.machine_world import content, path
@@ -313,14 +311,3 @@ async def test_the_preview_names_the_trash_entries_from_which_users_can_still_re
     for where, version in entries:
         await w.recall(where, version=int(version))
     assert w.users_trash() == []
-
-
-async def test_the_comparison_of_a_restore_names_the_removed_files_that_are_back(w):
-    w.send("a")
-    w.send("b")
-    restored = w.copied(":memory:")
-    await w.recall("/ann/a", to="/bob")
-    old = SavedState(restored.machine._db)
-    new = SavedState(w.machine._db)
-    assert [(one.name, one.commands) for one in authorities.revocations(old, new, w.now_ms)] == [("/ann/a", ())]
-    assert not list(authorities.revocations(new, new, w.now_ms))

@@ -210,7 +210,7 @@ async def test_a_resend_does_not_silently_undo_an_administrators_removal(w):
     file = w.stat("g/a")
     w.ok(c.FileRecall("/:g/a", file["id"], file["version"], actor="eve"))
     upload, download = (f"/api/v1/transfers/{one.id}/resend" for one in w.transfers())
-    assert "eve has removed" in str(await w.api.refused("POST", download, {}))
+    assert "is not sent again" in str(await w.api.refused("POST", download, {}))
     assert "from /:g/a by eve" in (await w.api.do("POST", upload, {}))["warnings"][0]
 
 

@@ -84,7 +84,7 @@ def test_a_selection_is_moved_and_only_an_explicit_restore_brings_removed_files_
     before = datetime.now(UTC).isoformat()
     cluster.run("file", "remove", "/demo/new/a", "/demo/new/d", "/demo/new/d/b", "--recursive")
     plan = cluster.run("file", "restore", "/demo/new", "--all", "--as-of", before, "--dry-run", "-o", "json")
-    assert b"removed or moved: /demo/new/a, /demo/new/d/b" in plan.stdout
+    assert b"this leaves out 2 entries" in plan.stdout
     assert b"skips 2 files" in cluster.run("file", "restore", "/demo/new", "--all").stderr
     assert cluster.sftp("n1", "ls new/a\n", check=False).returncode
     cluster.run("file", "restore", "/demo/new", "--all", "--removed")

@@ -216,6 +216,7 @@ FULL: dict[type[c.Command], c.Command] = {
         c.FileRestore("/:f/a", 1, "/:f/b", True, "root"),
         c.RestoreRecord("/:f: started", (-3,), (4,), "root"),
         c.RestoreRemove(-3, "/:f/a", 7, 8, True, "as of", "root"),
+        c.ExclusionsAdopt(((2, "/a", "ab", 7, 7, 5, 9, 1),)),
         c.CheckedRestorePut(2, "/ann/a", "/ann/a", 0, 0o755, 5, 2, provenance=c.Provenance(2, "/a", 9, (3, 4))),
         c.RestorePut(
             -3,

@@ -59,7 +59,7 @@ class _Loaded:
 
     def entries(self) -> Iterator[tuple[TreeEntry, Provenance]]:
         """Yields the entries at and below the path."""
-        return self.trees.identified(self.tree, self.top, self.lineage.origin, self.snapshot.info.time_ms)
+        return self.trees.identified(self.tree, self.top, self.lineage.origin)
 
 
 def select(

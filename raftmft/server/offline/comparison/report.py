@@ -30,8 +30,9 @@ from raftmft.repository.snapshots import (
     read_snapshot,
     snapshot_ids,
 )
-from raftmft.server.offline.comparison import authorities, lost_secrets, reach
+from raftmft.server.offline.comparison import authorities, erased_files, lost_secrets, reach
 from raftmft.server.offline.comparison.accounts import AccountComparison
+from raftmft.server.offline.comparison.erased_files import ErasedFiles
 from raftmft.text.display import clipped, counted
 
 MAX_TRIED_STATES = 20
@@ -54,6 +55,7 @@ class Differences:
     compared: str = ""
     revocations: list[Revocation] = field(default_factory=list)
     secrets: list[str] = field(default_factory=list)
+    files: ErasedFiles = field(default_factory=ErasedFiles)
 
     @property
     def applicable(self) -> int:
@@ -61,19 +63,20 @@ class Differences:
         return sum(bool(revocation.commands) for revocation in self.revocations)
 
     def commands(self, apply: bool) -> list[Command]:
-        """Returns the commands that audit the administrator's decision, and carry it out."""
+        """Returns the commands that audit the administrator's decision, and carry it out. `files` always apply."""
         if not self.revocations:
-            return []
+            return self.files.commands
         share = f"{self.applicable * apply} of {counted(len(self.revocations), 'revocation')}"
         record = AdminDid(f"restore applies {share} from snapshot {self.compared}", ACTOR)
-        return [record, *(command for revocation in self.revocations if apply for command in revocation.commands)]
+        revoking = [command for revocation in self.revocations if apply for command in revocation.commands]
+        return [record, *revoking, *self.files.commands]
 
     def remembered(self, apply: bool) -> tuple[str, ...]:
         """Returns the sentences for the preview of `raftmft resume`."""
         left = [f"Not revoked: {one}." for one in self.revocations if not (apply and one.commands)]
         if len(left) > MAX_REMEMBERED:
             left[MAX_REMEMBERED:] = [f"Not revoked: {len(left) - MAX_REMEMBERED} more."]
-        return (*self.secrets, *self.clients, *self.logins, *left)
+        return (*self.secrets, *self.clients, *self.logins, *self.files.left, *left)
 
 
 def of_file(state: Path, settings: Settings, *, has_new_host_key: bool) -> Differences:
@@ -153,6 +156,7 @@ def _compared(
             0,
             newer.id,
             revocations,
+            files=erased_files.compare(state, copy),
         )
 
 
@@ -191,7 +195,7 @@ def _unknown_changes(what: str) -> str:
     return (
         f"Changes after {what} are not known. Users who were removed or disabled since then can log in again, and "
         "old passwords and revoked keys, tokens and links work again. Repeat those revocations before clients can "
-        "connect."
+        "connect, and also each raftmft file erase, remove and move."
     )
 
 
