@@ -7,7 +7,7 @@ An entry of a snapshot or a history is *excluded* if it has a recorded content a
 excluded only if the tree no longer has its version, which protects copies, and one of these applies:
 
 - It is a recorded version under another name. A file that was erased in another tree counts too.
-- It has a recorded content and mtime. A restored file keeps these, but not its version.
+- It has a recorded content and mtime. A restored file keeps the mtime that its client has set, but not its version.
 - It is at or below an erased path or inode. These are older versions, and the files that an erased directory once had.
 
 Except for the recorded version itself, a row applies only to sources that are older than the row, and therefore never

@@ -227,9 +227,9 @@ def test_records_are_found_by_directory_and_deleted_with_their_tree_or_in_time(r
         assert (count_records(db, home, ()), count_records(db, folder, ())) == (0, left)
 
 
-def test_a_recalled_file_is_imported_again_only_if_its_source_has_changed(w):
-    w.ok(file(w, "a"))
-    imported = w.stat("f/a")
-    w.ok(c.FileRecall("/:f/a", imported["id"], imported["version"]))
-    assert run(w, file(w, "a", restores=True)) == Code.CONFLICT
-    assert run(w, file(w, "a", 11, restores=True)) == "new"
+def test_a_recalled_file_is_imported_again_only_if_its_source_has_changed(r):
+    r.ok(file(r, "a"))
+    imported = r.stat("f/a")
+    r.ok(c.FileRecall("/:f/a", imported["id"], imported["version"]))
+    assert run(r, file(r, "a", restores=True)) == Code.CONFLICT
+    assert run(r, file(r, "a", 11, restores=True)) == "new"

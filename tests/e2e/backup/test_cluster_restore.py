@@ -67,6 +67,11 @@ async def resume(host: Host) -> None:
         await sftp.close_handle(handle)
 
 
+async def delete(host: Host, name: str) -> None:
+    async with connect(host) as connection, connection.start_sftp_client() as sftp:
+        await sftp.remove(name)
+
+
 async def fill(host: Host) -> None:
     async with connect(host) as connection, connection.start_sftp_client() as sftp:
         slow = await RawSftp.open(None, connection)
@@ -160,6 +165,44 @@ def flip(path: Path, offset: int) -> None:
     data = bytearray(path.read_bytes())
     data[offset] ^= 1
     path.write_bytes(data)
+
+
+def test_no_restore_from_a_target_returns_erased_or_removed_files(hosts: Hosts, backup: Backup, tmp_path: Path) -> None:
+    (folder := tmp_path / "target").mkdir()
+    where = (str(folder), "--passphrase-file", str(backup.passphrase))
+    old = hosts.init("old", "--name", "old")
+    hosts.start(old)
+    hosts.wait_ready(old)
+    add_user(hosts, old, "ann")
+    for name in ("erased", "removed", "wanted"):
+        put(old, name, name.encode())
+    hosts.json(old, "backup", "target", "add", "nas", *where)
+    first = hosts.json(old, "backup", "run", "nas")["result"]["snapshot"]
+    hosts.json(old, "file", "erase", "/ann/erased", "--reason", "request 17", "--yes")
+    hosts.json(old, "file", "remove", "/ann/removed", "--yes")
+    asyncio.run(delete(old, "wanted"))
+    hosts.json(old, "backup", "run", "nas")
+
+    restore = ("file", "restore", "/ann", "--all", "--from", "nas")
+    assert f"run raftmft {' '.join(restore)} --snapshot {first};" in refused(run(hosts, old, *restore))
+    restored = hosts.json(old, *restore, "--snapshot", first)
+    assert [(step["action"], step["path"]) for step in restored["steps"]] == [
+        ("omit", "/ann/erased"),
+        ("omit", "/ann/removed"),
+    ]
+    assert get(old, "wanted") == b"wanted"
+
+    extracted = hosts.run("backup", "extract", *where, "--snapshot", first, "--to", str(tmp_path / "out"))
+    assert b"left out: /ann/erased" in extracted.stderr
+    assert [path.name for path in (tmp_path / "out" / "ann").iterdir()] == ["wanted"]
+
+    new = hosts._made("a", run_restore(hosts, backup, folder, "--snapshot", first, "--no-apply-revocations"))
+    hosts.start(new)
+    assert wait_restored(hosts, new).returncode == 0
+    assert [one["path"] for one in hosts.json(new, "file", "trash", "/ann")] == ["/ann/removed"]
+    assert get(new, "wanted") == b"wanted"
+    with pytest.raises(asyncssh.SFTPNoSuchFile):
+        get(new, "erased")
 
 
 def test_a_refused_restore_says_why_and_leaves_nothing(

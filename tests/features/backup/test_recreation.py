@@ -39,7 +39,10 @@ GRANT = {"folder": "inbox", "at": "/in", "path": "/", "rights": "read"}
 
 
 class NoContent:
-    """These trees have no files."""
+    """Stands in for the chunks of the files."""
+
+    async def has_key(self, *_: Any) -> bool:
+        return True
 
     async def missing(self, *_: Any) -> dict[Any, str]:
         return {}
@@ -397,7 +400,8 @@ def empty_the_home(w: Backed) -> tuple[str, str]:
     w.change("set user acme", quota_bytes=0, networks="")
     session = w.login("acme")
     w.ok(c.Mkdir(session, path("out")))
-    w.put(session, "out/a")
+    upload = w.ok(c.BeginUpload(session, path("out/a")))["upload"]
+    w.ok(c.Publish(session, upload, content(10), w.machine.settings.placement))
     with_file = w.back_up()
     w.ok(c.Remove(session, path("out/a")))
     w.back_up()
