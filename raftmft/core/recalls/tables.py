@@ -33,7 +33,7 @@ _EXCLUSIONS = (
         inode INTEGER NOT NULL, mtime INTEGER NOT NULL, time_ms INTEGER NOT NULL, is_erased INTEGER NOT NULL,
         PRIMARY KEY (origin, path, content, version, inode)) WITHOUT ROWID""",
     "CREATE INDEX exclusions_by_version ON exclusions (version)",
-    "CREATE INDEX exclusions_by_mtime ON exclusions (origin, content, mtime)",
+    "CREATE INDEX exclusions_by_mtime ON exclusions (origin, content, mtime, time_ms, is_erased)",
     "CREATE INDEX exclusions_by_inode ON exclusions (origin, inode, time_ms, is_erased) WHERE is_erased",
     "CREATE INDEX exclusions_by_time ON exclusions (time_ms) WHERE is_erased",
     EXCLUDE.format(RECALLED_ROWS),

@@ -11,6 +11,7 @@ from raftmft.core.command import RELEASE_0_6
 from raftmft.core.fs.namespace import DIRECTORY
 from raftmft.core.outcome import Code
 from raftmft.core.recalls.exclusions import EXCLUDED
+from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.core.retention.restore.past import PastTree
 from raftmft.core.retention.restore.plan import RestorePlan
@@ -110,6 +111,7 @@ async def test_a_file_stays_excluded_after_its_user_was_renamed_or_removed(site,
     await take("/ann/a")
     site.do(c.UserRename("ann", site.machine.users.get("ann").uid, "anne"))
     assert site.left_out(snapshot) == ["/ann/a"]
+    site.do(c.RetentionSet("/anne", **OFF))
     site.do(c.UserRemove("anne"))
     assert site.left_out(snapshot) == ["/ann/a"]
 

@@ -16,7 +16,7 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.manifest import EMPTY
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
-from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions
+from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions, content_key
 from raftmft.core.retention.commands import Provenance
 from raftmft.core.retention.trash import TrashStore, recall_of
 from raftmft.core.rules import detached, retries
@@ -119,7 +119,10 @@ class Resends:
         with suppress(Refuse):  # Its tree may have been removed.
             _, view, names = self._fs.browser.locate(file.location)
             origin = self._exclusions.origin_of(view.uid)
-            entry = Provenance(origin, path_text(names), file.time_ms, version=file.version, content=file.digest)
+            found = detached.stored(self._state.db, file.version)
+            content = content_key(file.digest, found.content if found else None)
+            # A transfer in the millisecond of an exclusion counts as earlier.
+            entry = Provenance(origin, path_text(names), file.time_ms - 1, version=file.version, content=content)
             is_excluded = is_excluded or bool(self._exclusions.find(entry))
         if is_excluded:
             raise Refuse(

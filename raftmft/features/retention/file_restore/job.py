@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from datetime import UTC, datetime
 from itertools import batched
@@ -19,7 +19,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.commands import RestoreRecord
 from raftmft.core.retention.restore.entries import RestoreRequest
-from raftmft.core.retention.restore.plan import CHANGES, OMIT, Places, RestorePlan, RestoreStep
+from raftmft.core.retention.restore.plan import CHANGES, CREATE, OMIT, REPAIR, REPLACE, Places, RestorePlan, RestoreStep
 from raftmft.core.retention.restore.planner import DELETING, Planner
 from raftmft.core.rules import holds
 from raftmft.core.rules.commands import EventsHold
@@ -185,12 +185,20 @@ class RestoreJob:
                 f"this holds {counted(held, 'unfinished event')} of later changes; see raftmft event list --held"
             )
         self.totals = await self._blocking(self._plan.totals)
-        if omitted := self.totals[OMIT]:
-            self.notes.append(
-                f"this leaves out {counted(omitted, 'entry', 'entries')} that an administrator has erased or removed"
-            )
+        self.notes += self._notes_on_totals()
         self.places = planner.places
         return planner.places
+
+    def _notes_on_totals(self) -> Iterator[str]:
+        request = self.request
+        if omitted := self.totals[OMIT]:
+            yield f"this leaves out {counted(omitted, 'entry', 'entries')} that an administrator has erased or removed"
+        has_missing_entries = any(self.totals[name] for name in (CREATE, REPLACE, REPAIR, "problems"))
+        if request.backup and not request.snapshot and not has_missing_entries:
+            yield (
+                "no file comes back from this snapshot; for files that were deleted before it, choose an earlier one "
+                f"from raftmft backup list {request.backup}"
+            )
 
     async def _undone_events(self, places: Places) -> list[int]:
         """Returns them newest first, so that holding one never lets the next one of its queue start."""
