@@ -306,7 +306,8 @@ class FileActions:
         else:
             file = self._with_former_name(event)
             step = command.result
-            self._delete(event)
+            # The skip has just put the source into the trash.
+            self._delete(event, is_saved=not command.result and self._namespace.gate.policies.is_level_16)
         facts = {"chain": [], **self._facts_at(file, command.target), "before": event.facts["file"]}
         if command.verb == "write" and file_lists.MADE_FROM in facts:  # it stays as private as its input
             facts[file_lists.MADE_FROM] = [command.result, event.item]
@@ -316,14 +317,14 @@ class FileActions:
         superseded = self._skips.make_way(event, command.target) if command.exists == OVERWRITE else NO_MINIMUM
         self._targets.clear(parent, name, command.exists, max(self._minimum(event), superseded))
 
-    def _delete(self, event: Event) -> None:
+    def _delete(self, event: Event, *, is_saved: bool = False) -> None:
         if (source := self._source(event)) is not None:
             facts = self._record(event, "remove", self._targets.text(*source))
             self._detach(event, *source)
             spec = self._registry.spec_of(event.version)
             may_be_replaced = self._deliveries.knows_sources and sources.pushes_series(spec)
             minimum = MinimumPeriod(period_ms(spec), Reason.SUPERSEDED) if may_be_replaced else self._minimum(event)
-            self._namespace.unlink(*source, event.file, minimum=minimum)
+            self._namespace.unlink(*source, event.file, minimum=minimum, is_saved=is_saved)
             self._hide_trash(event)
             self._namespace.changed(source[0])
             self._fire("delete", facts)
