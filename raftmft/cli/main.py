@@ -62,7 +62,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
     },
     "Files and retention": {
         "transfer": ("raftmft.cli.transfers.transfer", "transfer", "Find transfers, and see what happened to a file."),
-        "file": ("raftmft.cli.files.file", "file", "List, import, move, remove and restore files."),
+        "file": ("raftmft.cli.files.file", "file", "List, import, move, remove, erase and restore files."),
         "retention": ("raftmft.cli.retention.retention", "retention", "Manage expiry, versions, trash and write-once."),
         "hold": ("raftmft.cli.retention.retention", "hold", "Place and release legal holds."),
     },

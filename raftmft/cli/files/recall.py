@@ -92,9 +92,9 @@ def move(
 def erase(client: Client, output: str, preview: Preview, path: str, reason: str, **fields: Any) -> None:
     """Erase a file or directory permanently.
 
-    This includes its versions, trash, unfinished uploads and unfinished events. The preview names the copies,
-    deliveries and backups that remain. Names stay in the audit log. Legal holds and write-once periods refuse the
-    command, which needs the role admin. If it is interrupted, run it again.
+    PATH is /USER/path or /:FOLDER/path. Its versions, trash, unfinished uploads and unfinished events are erased too.
+    The preview names the copies, deliveries and backups that remain. Names stay in the audit log. Legal holds and
+    write-once periods refuse the command, which needs the role admin. If it is interrupted, run it again.
     """
     request = {"path": as_text(path), **fields, "version": fields["version"] or 0}
     preview.confirm("file erase", "Erase this permanently?", **request)
