@@ -291,7 +291,7 @@ const COMMON = {
     managers: "Managers", max_directories: "Directory limit", max_files: "File limit", max_sessions: "Session limit",
     max_upload_bytes: "Maximum upload size", names: "File name patterns", networks: "Networks", of: "Source",
     quota_bytes: "Quota", rights: "Rights", subdirectory: "Subdirectory", upload_rate: "Upload rate",
-    used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols",
+    used_bytes: "Used", with_files: "Also remove its files", protocol: "Protocol", protocols: "Protocols",
     display_name: "Display name", email: "Email address", link_protection: "Required protection of links",
     totp_required: "Members need a second factor",
     links: "Allowed links", ftp_certificates: "FTPS client certificates",

@@ -153,7 +153,7 @@ def test_a_user_is_added_logs_in_and_is_disconnected_and_removed(page, cluster):
 
     visit(page, "user?name=acme")
     dialog = begin(page, "Remove user: acme", {"Type acme to confirm": "acm"})
-    expect(dialog).to_contain_text("cannot be undone")
+    expect(dialog).to_contain_text("go to the trash")
     expect(dialog.locator(".primary")).to_be_disabled()
     page.keyboard.press("Escape")
     do(page, "Remove user: acme", {"Type acme to confirm": "acme"})

@@ -15,8 +15,8 @@ def test_dialogs_show_the_impact_of_their_present_values(page, cluster, ann):
     visit(page, "folder?name=inbox")
     dialog = begin(page, "Remove folder: inbox")
     expect(dialog.locator(".impact")).to_contain_text("This will be refused")
-    dialog.get_by_label("Also delete its files").check()
-    expect(dialog.locator(".impact li")).to_contain_text(["Deletes 1 file (", "from 1 user: demo", "Rule tidy names"])
+    dialog.get_by_label("Also remove its files").check()
+    expect(dialog.locator(".impact li")).to_contain_text(["trash: 1 file (", "from 1 user: demo", "Rule tidy names"])
     expect(dialog.locator(".impact")).not_to_contain_text("refused")
     page.keyboard.press("Escape")
 

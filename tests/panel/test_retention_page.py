@@ -13,6 +13,9 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
     do(page, "Keep versions and trash", {"Path": "/demo", "Trash": "1d"})
     visit(page, "files")
     page.get_by_role("link", name="Trash: inbox").click()
+    expect(page.get_by_text("The trash is empty")).to_be_visible()
+    assert ann.ask("PUT", "/api/v1/config/trash.default_s", {"value": "0"}).status == 200
+    page.get_by_role("button", name="Refresh").click()
     expect(page.get_by_text("Deleted files are not kept here")).to_be_visible()
     do(page, "Keep versions and trash: /:inbox", {"Trash": "1d", "Previous versions": "2"})
     expect(page.get_by_text("The trash is empty")).to_be_visible()
@@ -49,6 +52,18 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
     )
     assert do(page, "Remove policy: /demo", {"Type /demo to confirm": "/demo"}) == "The change is in effect."
 
+    assert ann.ask("PUT", "/api/v1/config/trash.default_s", {"value": "7d"}).status == 200
+    cluster.sftp("n1", f"put {tmp_path}/old last\n")
+    assert ann.ask("DELETE", "/api/v1/users/demo").status == 200
+    assert ann.ask("POST", "/api/v1/users", {"name": "demo"}).status == 200
+    visit(page, "files?path=/demo&view=trash")
+    page.get_by_role("link", name="/demo:removed:").click()
+    page.get_by_label("Select all rows").check()
+    do(page, "Restore", {"Restore to": "/demo"})
+    assert b"last" in cluster.run("file", "list", "/demo").stdout
+
+    visit(page, "retention")
+    expect(page.get_by_text("Homes and folders without a policy: 1,")).to_be_visible()
     expect(page.get_by_text("Audit records and transfers are kept forever.")).to_be_visible()
     dialog = begin(page, "Set period", {"Delete after": "90d"})
     expect(dialog).to_contain_text("deleted permanently after 90 days")

@@ -114,7 +114,7 @@ def test_a_folder_is_shared_with_a_group_and_the_access_is_revoked(page, cluster
     dialog = begin(page, "Remove folder: inbox", {"Type inbox to confirm": "inbox"})
     dialog.locator(".primary").click()
     expect(dialog.get_by_role("alert")).to_be_visible()
-    dialog.get_by_label("Also delete its files").check()
+    dialog.get_by_label("Also remove its files").check()
     dialog.locator(".primary").click()
     expect(page.locator("h1")).to_have_text("Shared folders")
     assert ann.ask("GET", "/api/v1/folders/inbox").status == 404

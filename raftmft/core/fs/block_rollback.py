@@ -74,7 +74,8 @@ class BlockRollback:
         (user,) = db.execute("SELECT name FROM users WHERE uid = ?", (sent.uid,)).fetchone() or ("",)
         quota = self._admission.quota(tree)
         location = self._gate.policies.path_of(tree) + path_text(self._gate.path_of(file))
-        fate = "deleted" if namespace.profiles.is_private(location) else "in the trash"  # a draft has no trash
+        has_no_trash = namespace.profiles.is_private(location) and not self._gate.policies.is_level_16
+        fate = "deleted" if has_no_trash else "in the trash"
         result = self._unpublish(sent, user, quota, fate) if old is None else self._restore(sent, old, quota, fate)
         self._blocks.rolled_back(sent)
         namespace.fresh.forget(file)

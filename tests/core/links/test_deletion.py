@@ -58,7 +58,7 @@ class Deleting(Linking):
         return self.expiry.content_of(link)[0]
 
     def usage(self):
-        tables = ("inodes WHERE kind = 1", "kept", "uploads", "partials", "resumable", "held", "sendings")
+        tables = ("inodes WHERE kind = 1", "uploads", "partials", "resumable", "held", "sendings")
         return (
             self.rows("SELECT files, file_bytes, partial_bytes FROM users"),
             [self.rows(f"SELECT count(*) FROM {table}") for table in tables],
@@ -78,8 +78,7 @@ def w(tmp_path):
     world.machine.close()
 
 
-def test_content_is_deleted_on_its_date_without_trash_even_after_a_revocation(w):
-    w.ok(c.RetentionSet("/ann", trash_s=30 * 86400, versions=3))
+def test_content_is_deleted_on_its_date_even_after_a_revocation(w):
     before = w.usage()
     link = w.send(w.draft("a", "a", "b"))
     w.ok(c.ShareLinkRevoke(link, w.ann))
@@ -143,13 +142,13 @@ def test_interrupted_uploads_do_not_keep_a_draft(w):
     assert w.usage() == before
 
 
-def test_a_rolled_back_ftp_upload_to_a_draft_is_audited_as_deleted_and_leaves_no_trash(w):
+def test_a_rolled_back_ftp_upload_to_a_draft_goes_to_the_trash(w):
     name = w.draft("a") + "/a"
     ftp = ftp_sessions.login(w)
     w.publish(ftp, w.begin(ftp, name, truncate=True, append=True)["upload"], 20)
     w.ok(c.EndUpload(ftp, w.begin(ftp, name, truncate=False)["upload"], keep=True))
     (record,) = w.machine.audit.query(kind="partial")
-    assert record["outcome"].endswith("the blocks are deleted") and not w.rows("SELECT 1 FROM kept")
+    assert record["outcome"].endswith("the blocks are in the trash") and w.rows("SELECT 1 FROM kept")
 
 
 def test_an_administrator_restores_received_files_from_the_trash_of_the_home(w):
@@ -157,13 +156,21 @@ def test_an_administrator_restores_received_files_from_the_trash_of_the_home(w):
     directory, link = w.request("a", "b")
     trash = w.machine.user_trash
     assert trash.terms(w.ann, path(directory)) == (3600, False, False, False)
-    assert not trash.terms(w.ann, path(w.draft())).trash_seconds
     w.ok(c.Remove(w.ann, path(f"{directory}/a")))
     w.ok(c.SendingDelete(w.ann, link=link))
     assert trash.trash(w.ann, None, 10) == ([], None)
     for name in "ab":
         w.ok(c.FileRestore(f"/ann/{directory}/{name}", to=f"/ann/back/{name}"))
     assert w.names("back") == [b"a", b"b"]
+
+
+def test_only_an_administrator_restores_an_expired_sending(w):
+    w.send(directory := w.draft("a"))
+    w.run(24)
+    assert w.machine.user_trash.trash(w.ann, None, 10) == ([], None)
+    assert w.refused(c.FileRestore(f"/ann/{directory}/a")) == Code.INVALID
+    w.ok(c.FileRestore(f"/ann/{directory}/a", to="/ann/back/a"))
+    assert w.names("back") == [b"a"]
 
 
 def test_a_sent_draft_and_an_ordinary_link_are_not_deleted_by_mistake(w):

@@ -1,5 +1,7 @@
 """The trash of a removed home or folder, and why an entry is in a trash."""
 
+from contextlib import closing
+
 import pytest
 
 from raftmft.core import commands as c
@@ -10,6 +12,8 @@ from raftmft.core.identity.commands import PlanStart, PlanStep
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import FileRestore
 from raftmft.core.state import Refuse
+from raftmft.repository import extract
+from raftmft.repository.trees import StateTrees
 from tests.support.core.machine_world import path
 from tests.support.core.retention_world import HOUR, Keeps
 
@@ -133,6 +137,16 @@ def test_a_file_of_a_removed_tree_is_restored_only_to_a_given_destination(world)
     assert not world.apply(FileRestore(f"{address}/d/a")).ok
     to = store.destination(f"{address}/d/a", "/:g")
     assert world.ok(FileRestore(f"{address}/d/a", to=to))["path"] == "/:g/d/a"
+
+
+def test_a_backup_extracts_the_trash_of_a_removed_tree(world, tmp_path):
+    world.put(world.ann, "f/a", 1)
+    world.do("remove folder f", force=True)
+    world.machine._db.execute("VACUUM INTO ?", (str(tmp_path / "state"),))
+    with closing(StateTrees(tmp_path / "state")) as state:
+        (removed,) = (one for one in extract.select(state, [], trash=True) if one.entry is None)
+        assert [f"/{removed.tree.label}"] == addresses(world, "/:f")
+        assert [file.path for file in state.kept(removed.tree)] == ["/a"]
 
 
 def test_an_entry_says_whether_its_file_was_deleted(world):

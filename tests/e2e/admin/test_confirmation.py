@@ -54,7 +54,7 @@ def exists(node, name):
 def test_a_destructive_command_asks_for_confirmation_on_a_terminal(node, tmp_path):
     folder_with_a_file(node, "asked", tmp_path)
     code, shown = at_terminal(node, "folder", "remove", "asked", "--force", typed=b"n\n")
-    assert code == 130 and shown.index("Deletes 1 file (2.0 KiB).") < shown.index("[y/N]") and exists(node, "asked")
+    assert code == 130 and shown.index("trash: 1 file (2.0 KiB).") < shown.index("[y/N]") and exists(node, "asked")
     assert at_terminal(node, "folder", "revoke", "asked", "--user", "demo", "--yes")[0] == 0
     for command in (("retention", "set", "/:asked", "--delete-after"), ("defaults", "set", "--trash")):
         code, shown = at_terminal(node, *command, "6m")
@@ -72,7 +72,8 @@ def test_a_script_is_not_asked_and_gets_json_and_one_line_errors(node, tmp_path)
     tried = json.loads(node.run("folder", "remove", "scripted", "--force", "--dry-run", "-o", "json").stdout)
     assert tried["losses"][0] == {"kind": "files", "count": 1, "bytes": 2048} and exists(node, "scripted")
     done = node.run("folder", "remove", "scripted", "--force", "-o", "json")
-    assert json.loads(done.stdout) == {"warnings": []} and b"Deletes 1 file" in done.stderr
+    assert "file restore /:scripted:removed:" in json.loads(done.stdout)["trash"][1]
+    assert b"Moves to the trash: 1 file" in done.stderr
     assert not exists(node, "scripted")
 
 

@@ -216,7 +216,7 @@ async def test_a_large_tree_is_removed_in_steps_and_nobody_uses_it_meanwhile(lar
     sizes = []
 
     def look():
-        sizes.append(w.rows("SELECT (SELECT count(*) FROM dentries) + (SELECT count(*) FROM kept)")[0][0])
+        sizes.append(w.rows("SELECT count(*) FROM dentries")[0][0])
         assert not w.apply(c.OpenRead(w.session, (b"z",))).ok
 
     w.between = look
@@ -224,9 +224,11 @@ async def test_a_large_tree_is_removed_in_steps_and_nobody_uses_it_meanwhile(lar
     api = Client([*UsersApi(w.state, w).operations(), *SharingApi(w.state, w).operations()])
     answer = await api.do("DELETE", "/api/v1/" + ("users/ann" if w.tree == "/ann" else "folders/f?force=true"))
     assert answer.get("sessions", [w.session]) == [w.session]
-    assert len(sizes) > 8 and max(before - after for before, after in zip(sizes, sizes[1:], strict=False)) <= 7
+    assert len(sizes) > 4 and max(before - after for before, after in zip(sizes, sizes[1:], strict=False)) <= 7
     assert w.rows("SELECT name FROM dentries") == [(b"a",)] and w.rows("SELECT count(*) FROM inodes") == [(3,)]
-    assert not any(w.rows(f"SELECT * FROM {table}") for table in ("kept", "ages", "policies", "partials"))
+    assert not any(w.rows(f"SELECT * FROM {table}") for table in ("ages", "partials"))
+    trash = w.machine.retention.trash_store.kept(f"{w.tree}/d", trash=True, after=0, limit=100)
+    assert len(trash) == 19
     assert w.rows("SELECT count(*), sum(names) FROM directory_counts") == [(2, 2)]
 
 

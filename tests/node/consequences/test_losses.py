@@ -106,19 +106,19 @@ async def test_expiry_needs_a_confirmation_unless_the_files_are_archived(site: S
 
 
 @pytest.mark.parametrize("text", ["folders: {archive: }\nusers: {ann: {}, bob: {}}\nretention: {}", "users: {ann: }"])
-async def test_pruning_a_folder_or_user_with_trash_is_refused_even_if_confirmed(site: Site, text: str) -> None:
+async def test_pruning_a_folder_or_user_keeps_its_trash(site: Site, text: str) -> None:
     site.fill_trash("bob", "", 3)
     with site.api.confirming():
-        assert "has 3 restorable files; to remove it anyway" in await site.refusal(text, prune=True)
+        await site.apply_file(text, prune=True)
     assert kept(site) == 6
 
 
 @pytest.mark.parametrize("target", ["/folders/inbox?force=true", "/users/bob"])
-async def test_a_call_that_names_a_folder_or_user_confirms_the_loss_of_its_trash(site: Site, target: str) -> None:
+async def test_removing_a_folder_or_user_loses_no_trash(site: Site, target: str) -> None:
     site.fill_trash("bob", "", 3)
     await site.do(*REMOVAL)
     assert await site.consequences("DELETE", target) == ""
-    assert kept(site) == 3
+    assert kept(site) == 6
 
 
 async def test_a_limit_of_the_default_trash_names_each_tree_that_exceeds_it(site: Site) -> None:
@@ -223,6 +223,5 @@ async def test_ending_a_trash_counts_the_files_that_versions_keep_for_another_ho
 async def test_a_file_that_prunes_a_folder_with_its_policy_and_the_default_trash_shows_the_loss(site: Site) -> None:
     text = "folders: {archive: }\nusers: {ann: , bob: }\nretention: {}\noptions: {}"
     question = await site.question("POST", "/apply", **site.body(text, prune=True))
-    assert question["consequences"] == [
-        "/:inbox: 3 files (2.9 KiB) in the trash or kept as versions will be deleted with it and cannot be restored."
-    ]
+    (consequence,) = question["consequences"]
+    assert consequence.startswith("/:inbox: 3 recent files in the trash or kept as versions will be purged")

@@ -58,7 +58,7 @@ def node(module_clusters, mailbox, scanner):
     node.run("user", "set", "demo", "--names", "!refused*")
     node.run("user", "add", "partner", "--password-stdin", input=b"sesame\n")
     node.run("rule", "add", "scan", "--on", "inspect", "--names", "*.bad", "--hold", "--do", f"http url={scanner}")
-    node.run("retention", "set", "/demo", "--trash", "30d")  # which private files bypass
+    node.run("retention", "set", "/demo", "--trash", "30d")
     node.run("folder", "add", "prices")
     for user in ("demo", "partner"):
         node.run("folder", "grant", "prices", "--user", user, "--at", "/", "--rights", "all")

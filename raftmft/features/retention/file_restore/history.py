@@ -80,7 +80,7 @@ async def open_history(
         if (since_ms := history_since_ms(reader, view.uid)) is None:
             raise Refuse(
                 Code.CONFLICT,
-                f"{tree} has no history, which requires --versions or --trash in raftmft retention set; {_USE_BACKUP}",
+                f"{tree} has no history, because it keeps neither a trash nor versions; {_USE_BACKUP}",
             )
         if time_ms < since_ms:
             raise Refuse(

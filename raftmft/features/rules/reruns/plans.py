@@ -319,7 +319,7 @@ class Planner:
         raise Refuse(
             Code.CONFLICT,
             f"the content of {location} is no longer in a file, a version or the trash; "
-            f"{remedy} or raftmft retention set --trash --versions keeps such files, and a "
+            f"{remedy} or a longer trash (raftmft retention set) keeps such files, and a "
             "backup may still have it",
         )
 
