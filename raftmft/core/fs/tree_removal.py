@@ -18,7 +18,8 @@ from raftmft.core.identity.access.permissions import charge
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.state import State
 
-NAMES_AT_ONCE = 1000
+NAMES_AT_ONCE = 250
+_NAMES_AT_ONCE_BELOW_16 = 1000
 _NAMES = "SELECT name, inode, kind FROM dentries WHERE parent = ? ORDER BY name LIMIT ?"
 
 
@@ -104,7 +105,7 @@ class TreeRemoval:
             self._delete(tree, parent, *entry)
 
     def _step_without_trash(self, tree: int, root: int) -> bool:
-        left = NAMES_AT_ONCE
+        left = _NAMES_AT_ONCE_BELOW_16
         while left > 0:
             if not (first := self._names(root, 1)):
                 return self._removed_trees.discard_kept(tree, left)

@@ -52,8 +52,8 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
 
 MAX_COUNTED = 10_000
-ROWS_PER_KEPT_NAME = 3
-"""A file that goes to the trash also adds an entry there, and an audit record."""
+NAMES_PER_KEPT_FILE = 10
+"""Putting a file into the trash takes about as long as deleting this many names."""
 _OF_ACCOUNT = {*COLUMNS, "keys"}
 
 
@@ -117,15 +117,18 @@ class ConfigChanges:
         return self._ended
 
     def names_removed(self, change: Change) -> int:
-        """Returns about how many names and kept versions the removal of a user or folder would delete or change."""
+        """Returns about how much work the removal of a user or folder is, as a number of deleted names."""
         if change.kind not in (USER, FOLDER) or not self._catalog.has(change.kind, change.name):
             return 0
         tree = self._namespace.tree_of(self._root(change.kind, change.name))
         policy = self._namespace.gate.policies.get(tree)
-        names = self._catalog.stored(change.kind, change.name)[0] + self._namespace.directories.count(tree)
+        files = self._catalog.stored(change.kind, change.name)[0]
+        directories = self._namespace.directories.count(tree)
         if policy is None:
-            return names
-        return names * (ROWS_PER_KEPT_NAME if self._catalog.level >= RELEASE_0_7 else 1) + policy.kept_files
+            return files + directories
+        if self._catalog.level >= RELEASE_0_7:
+            return files * NAMES_PER_KEPT_FILE + directories
+        return files + directories + policy.kept_files
 
     def empty(self, change: Change, actor: str) -> tuple[bool, list[int]]:
         """Runs one step of emptying the tree that `change` will remove, after the same checks as for the removal.

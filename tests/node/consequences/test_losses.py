@@ -224,4 +224,4 @@ async def test_a_file_that_prunes_a_folder_with_its_policy_and_the_default_trash
     text = "folders: {archive: }\nusers: {ann: , bob: }\nretention: {}\noptions: {}"
     question = await site.question("POST", "/apply", **site.body(text, prune=True))
     (consequence,) = question["consequences"]
-    assert consequence.startswith("/:inbox: 3 recent files in the trash or kept as versions will be purged")
+    assert consequence.startswith("/:inbox: 3 files in the trash or kept as versions will be purged")
