@@ -1,5 +1,7 @@
 """A policy is set, and files are restored from the trash and from versions, in the panel."""
 
+import re
+
 from playwright.sync_api import expect
 
 from tests.support.browser.steps import ONE_NODE, begin, do, row, visit
@@ -58,7 +60,7 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
     assert ann.ask("POST", "/api/v1/users", {"name": "demo"}).status == 200
     visit(page, "files?path=/demo&view=trash")
     page.get_by_role("link", name="/demo:removed:").click()
-    page.get_by_label("Select all rows").check()
+    page.get_by_label(re.compile("^Select .*/last$")).check()
     do(page, "Restore", {"Restore to": "/demo"})
     assert b"last" in cluster.run("file", "list", "/demo").stdout
 
