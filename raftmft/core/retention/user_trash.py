@@ -42,7 +42,7 @@ from raftmft.core.retention.trash import recall_of
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import NoValue
 
-MAX_SCANNED = 1000
+MAX_SCANNED = 250
 """Limits the rows that one query of the trash examines. In a shared folder, most of them may be invisible."""
 MAX_PAGE_ITEMS = 100
 MAX_LISTED_VERSIONS = 200
