@@ -215,12 +215,16 @@ class SegmentReclaimer:
         live = []
         unindexed = []
         digest = sum(garbage)
+        # If every record is either indexed or garbage, only the garbage needs the slow lookups.
+        is_accounted = format.digest_of(format.unpack_entries(hint.entries)) == self._index.digest(segment)
         for entry in _paced(format.unpack_entries(hint.entries), pace):
             chunk_id, offset, length = entry
-            if self._index.is_named(chunk_id, Location(segment, offset, length)):
+            mark = fingerprint(*entry)
+            is_live = is_accounted and mark not in garbage
+            if is_live or self._index.is_named(chunk_id, Location(segment, offset, length)):
                 live.append(entry)
-                digest += fingerprint(*entry)
-            elif fingerprint(*entry) not in garbage:
+                digest += mark
+            elif mark not in garbage:
                 unindexed.append(entry)
         # Equal digests prove that the index has lost no entry, so no acknowledged chunk is freed here.
         # They also differ if a copy was dropped in the meantime. The segment is then due again.

@@ -2,6 +2,8 @@
 
 A running member has its term, its vote and its recent entries in memory, and all earlier entries in its state. It can
 therefore replace the whole journal, wherever the damage is, without a quorum. See raft/DESIGN.md.
+
+After an erasure, it also deletes the old entries from the journal and from the files that copy them (erasure.py).
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.raft.anchor import anchor_path, read_anchor
 from raftmft.raft.checkpoint import StateFailed
-from raftmft.raft.disk import UNREADABLE, OsDisk, read_uncached
+from raftmft.raft.disk import NEW, UNREADABLE, OsDisk, read_uncached
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal
 from raftmft.raft.salvage import damage_in
@@ -154,7 +156,8 @@ class LogScrubber:
             return False
         if (anchor := read_anchor(disk, str(path))) is None or anchor.image.base.last_index < index:
             disk.remove(anchor_path(str(path)))
-        for file in (*self._aside.glob(f"*{path.name}.*"), *self._aside.glob("*anchor*")):
+        left_by_crashes = [Path(anchor_path(str(path)) + NEW), *path.parent.glob("damaged-*")]
+        for file in (*left_by_crashes, *self._aside.glob(f"*{path.name}.*"), *self._aside.glob("*anchor*")):
             file.unlink(missing_ok=True)
         for folder in filter(Path.exists, (path.parent, self._aside)):
             fsync_directory(folder)
