@@ -43,10 +43,10 @@ MAX_SPARED_PERCENT = 4
 while, and purging more would then destroy the trash for nothing.
 """
 LOOK_EVERY_S = 0.25
-MEASURE_EVERY_S = 10.0
-"""How often the size of the trash is updated while space is not short."""
-REST_FACTOR = 20
-"""Unless trash has just been purged, the pause after a measurement is this many times its CPU time."""
+MEASURE_EVERY_S = 1.0
+REST_FACTOR = 200
+SHORT_REST_FACTOR = 20
+"""The pause after measuring the trash is at least this many times its CPU time, normally and while space is short."""
 
 
 class Headroom:
@@ -72,7 +72,7 @@ class Headroom:
         self._has_unswept_purges = False
         self._measured_index = 0
         self._measured_s = -math.inf
-        self._rest_s = 0.0
+        self._measuring_s = 0.0
         self._failing_since_s = math.inf
         state.subscribe(self._notice_purge, [TrashGiveWay])
 
@@ -104,9 +104,12 @@ class Headroom:
 
     def _is_due(self) -> bool:
         elapsed_s = trio.current_time() - self._measured_s
-        is_outdated = self._machine.applied != self._measured_index and elapsed_s > MEASURE_EVERY_S
-        is_wanted = self._has_unswept_purges or (elapsed_s > self._rest_s and (is_outdated or self._is_short()))
-        return is_wanted and self._machine.retention.policies.is_level_16
+        if self._is_short():
+            is_rested = elapsed_s > SHORT_REST_FACTOR * self._measuring_s
+        else:
+            is_outdated = self._machine.applied != self._measured_index
+            is_rested = is_outdated and elapsed_s > max(MEASURE_EVERY_S, REST_FACTOR * self._measuring_s)
+        return (is_rested or self._has_unswept_purges) and self._machine.retention.policies.is_level_16
 
     def _is_short(self) -> bool:
         return self._lacking_bytes(LEAST_PERCENT) > 0
@@ -152,7 +155,7 @@ class Headroom:
     def _measure(self, reader: sqlite3.Connection) -> int:
         began_s = time.thread_time()
         size = pressure.purgeable_bytes(reader)
-        self._rest_s = REST_FACTOR * (time.thread_time() - began_s)
+        self._measuring_s = time.thread_time() - began_s
         return size
 
     async def _read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:

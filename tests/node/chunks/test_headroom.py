@@ -188,3 +188,19 @@ async def test_the_trash_gives_way_to_a_spooled_message_that_is_larger_than_the_
         await member.settle()
         autojump_clock.autojump_threshold = 0
     assert member.room_bytes >= 15 * PERCENT
+
+
+async def test_a_round_is_due_only_after_a_change_or_while_space_is_short(member, autojump_clock):
+    async def is_due():
+        with trio.move_on_after(600) as waiting:
+            await member.headroom.until_due()
+        return not waiting.cancelled_caught
+
+    await member.settle(50)
+    assert not await is_due()
+    member.world.put(member.world.ann, "new")
+    assert await is_due()
+    await member.settle(50)
+    member.room_bytes = PERCENT
+    member.disk.look()
+    assert await is_due()
