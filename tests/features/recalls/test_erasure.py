@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,7 +20,7 @@ from raftmft.node.consequences.confirmation import Unconfirmed
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.schedules import run_after
 from raftmft.repository.generations import Keep, choose, expiry_ms
-from tests.support.core import inspections
+from tests.support.core import ftp_sessions, inspections
 from tests.support.core.machine_world import content, path
 
 pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
@@ -83,6 +84,31 @@ async def test_a_directory_is_erased_with_everything_that_is_unfinished_or_open_
     assert (done["sessions"], done["warnings"]) == (4, [])
     assert (referenced(site), site.names("f"), site.stored("folder f")) == ([20], [b"other"], (1, 20))
     assert site.machine.inspection.pending.is_empty()
+
+
+async def test_an_ftp_upload_in_blocks_is_erased_with_the_content_that_it_replaces(site):
+    site.policy(trash_s=NO_TRASH)
+    site.send("f/a", 11)
+    session = ftp_sessions.login(site)
+    site.publish(session, site.begin(session, "f/a", truncate=True, append=True)["upload"], 12)
+    site.begin(session, "f/a")
+    assert referenced(site) == [11, 12]
+    await site.erase("/:f/a")
+    assert (referenced(site), site.names("f")) == ([], [b"d"])
+
+
+async def test_the_node_reports_the_progress_of_an_erasure(site):
+    site.send("a")
+    seen = []
+
+    async def execute(command, timeout_s):
+        (route,) = (one for one in site.api.operations() if one.method == "GET" and one.path.endswith("file/erase"))
+        seen.append(await route.handler(SimpleNamespace(query={"path": "/ann/a"})))
+        return site.apply(command)
+
+    site.execute = execute
+    await site.erase("/ann/a")
+    assert seen == [{"done": 0, "total": 2}, {"done": 1, "total": 2}]
 
 
 async def test_a_whole_home_is_emptied_including_what_was_recalled(site):

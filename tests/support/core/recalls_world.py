@@ -36,7 +36,7 @@ class Recalling(Indexed):
 
     async def _call(self, route, fields, verb="", answer=""):
         node = SimpleNamespace(state=self, epoch=self, inspector=self)
-        api = RecallsApi(node, SimpleNamespace(read=self.read_index), self.list_snapshots)
+        self.api = api = RecallsApi(node, SimpleNamespace(read=self.read_index), self.list_snapshots)
         verb = verb or ("move" if "to" in fields else "remove")
         found = next(one for one in api.operations() if one.path.endswith(route + verb))
         call = SimpleNamespace(query=fields, body=fields, actor=ONE, confirmation=Confirmation(ONE, answer))
