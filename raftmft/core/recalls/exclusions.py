@@ -73,7 +73,8 @@ class Exclusions:
     def add_inode(self, inode: int, path: str, *, is_erased: bool) -> None:
         """Excludes the file, link or directory that is at `path`."""
         self._add(
-            f"SELECT {origin_sql('uid')}, ?, {CONTENT_KEY}, version, id, mtime, ?, ? FROM inodes WHERE id = ?",
+            f"SELECT {origin_sql('uid')}, ?, {CONTENT_KEY}, iif(version, version, id), id, mtime, ?, ? FROM inodes "
+            "WHERE id = ?",
             path,
             self._state.now_ms,
             is_erased,

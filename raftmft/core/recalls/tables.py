@@ -9,7 +9,7 @@ CONTENT_KEY = "coalesce(nullif(digest, ''), size || hex(substr(ids, 1, 8)) || he
 """SQL that identifies the content of a row of `inodes` or `kept`. Not every file has a digest."""
 EXCLUDE = (
     "INSERT INTO exclusions {} ON CONFLICT DO UPDATE SET time_ms = max(time_ms, excluded.time_ms), "
-    "is_erased = max(is_erased, excluded.is_erased)"
+    "is_erased = max(is_erased, excluded.is_erased), inode = max(inode, excluded.inode)"
 )
 
 
@@ -26,12 +26,13 @@ RECALLED_ROWS = (
 )
 """Selects a row of `exclusions` for each recalled version in the trash."""
 
-# See exclusions.py. `inode` is 0 unless the row is that of a current file, link or directory.
+# See exclusions.py. `inode` is 0 unless the row is that of a current file, link or directory. The
+# last two have no version, so their inode stands for it.
 _EXCLUSIONS = (
     """CREATE TABLE exclusions (
         origin INTEGER NOT NULL, path TEXT NOT NULL, content TEXT NOT NULL, version INTEGER NOT NULL,
         inode INTEGER NOT NULL, mtime INTEGER NOT NULL, time_ms INTEGER NOT NULL, is_erased INTEGER NOT NULL,
-        PRIMARY KEY (origin, path, content, version, inode)) WITHOUT ROWID""",
+        PRIMARY KEY (origin, path, content, version)) WITHOUT ROWID""",
     "CREATE INDEX exclusions_by_version ON exclusions (version)",
     "CREATE INDEX exclusions_by_mtime ON exclusions (origin, content, mtime, time_ms, is_erased)",
     "CREATE INDEX exclusions_by_inode ON exclusions (origin, inode, time_ms, is_erased) WHERE is_erased",
@@ -63,7 +64,7 @@ LAYOUTS = {
         ),
         [
             Table("unrenamed", "parent, name", is_configuration=False, is_rehearsed=False),
-            Table("exclusions", "origin, path, content, version, inode", is_configuration=False, is_rehearsed=False),
+            Table("exclusions", "origin, path, content, version", is_configuration=False, is_rehearsed=False),
         ],
     ),
 }
