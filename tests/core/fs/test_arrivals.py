@@ -325,6 +325,7 @@ def test_an_ignored_chmod_is_redundant_only_while_it_is_allowed_even_in_an_idle_
 
 
 def test_a_tombstone_expires_and_frees_its_content(r):
+    r.switch_off_trash()
     r.rule()
     r.put(r.ann, "a", 5)
     r.act(1, "delete")

@@ -11,6 +11,7 @@ from raftmft.core import commands as c
 from raftmft.core.levels import AUTOMATION, CURRENT, RELEASE_0_5
 from raftmft.features.rules.batches import BatchScheduler
 from raftmft.features.rules.model import KINDS
+from tests.support.core.machine_world import TRASH_OFF
 from tests.support.rules.action_node import PUSH, RULES, Node, PushingNode
 from tests.support.rules.archives import Item, archive
 
@@ -84,6 +85,7 @@ async def test_a_failed_file_stops_only_the_markers_after_it(node):
     ],
 )
 async def test_each_file_of_a_name_is_delivered_under_the_same_names(node, actions, wrap):
+    node.ok(TRASH_OFF)
     await node.rule(*actions, names="in.csv", results="visible")
     listings = []
     for day in (b"monday\n", b"tuesday\n", b"wednesday\n"):
@@ -153,6 +155,7 @@ async def test_two_rules_with_one_result_name_take_turns(node):
 
 @pytest.mark.parametrize("is_dropped", [False, True])
 async def test_an_undelivered_result_is_not_lost(node, is_dropped):
+    node.ok(TRASH_OFF)
     await node.rule(CONVERT, PUSH, "delete", names="in.csv", results="visible")
     node.refused = {RESULT}
     assert (await send(node, b"monday\n")).state == "failed"

@@ -74,7 +74,8 @@ async def test_a_failure_discards_the_results_and_a_retry_continues_at_the_faile
     assert entry_progress(node.machine, event) == "at file 2 of 3 (d/b)"
     node.ok(c.Remove(node.session, (b"in.zip",)))
     assert (await node.retry(**changes)).state == "done" and node.sent == list(FILES.items())
-    assert node.keys[1] == node.keys[2] and not node.referenced()
+    assert node.keys[1] == node.keys[2]
+    assert node.referenced() == {data}, "the trash has the source, and no result"
 
 
 async def test_another_destination_gets_all_files(node):

@@ -212,7 +212,9 @@ async def test_a_policy_is_spelled_out_and_counts_what_expires_and_is_purged(w):
     assert impact.lost == {"archived_files": (1, 1)}
     impact = await w.preview("retention-set", path="/:f", expire_s=HOUR)
     assert not impact.needs_confirmation and "0 files" in impact.text
-    assert (await w.preview("retention-remove", path="/:f")).lost == {"trash_and_versions": (2, 6)}
+    impact = await w.preview("retention-remove", path="/:f")
+    assert impact.lost == {} and "The default trash keeps deleted and expired files for 7 days." in impact.lines
+    assert (await w.preview("retention-set", path="/:f", max_kept_bytes=1)).lost == {"trash_and_versions": (1, 4)}
     for query in ("path=/:nowhere", "path=/:f/d", "path=/:f&expire_s=1&archive=/:nowhere"):
         await w.client().refused("GET", f"{V1}/impact/retention-set?trash_s=1&{query}")
 
@@ -245,6 +247,7 @@ async def test_a_release_that_lets_retention_delete_files_needs_a_confirmation(w
 
 
 async def test_a_restore_counts_the_file_that_it_replaces(w):
+    w.switch_off_trash()
     w.policy(trash_s=HOUR)
     w.fill("f/")
     w.put(w.ann, "g/b", 7)
