@@ -31,7 +31,6 @@ from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.chunks.count_audit import CountAudit
 from raftmft.node.chunks.erasure import DiskEraser
 from raftmft.node.chunks.gc_control import GcControl
-from raftmft.node.chunks.headroom import Headroom
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.incoming import IncomingCopies
 from raftmft.node.chunks.inuse import InUse
@@ -50,6 +49,7 @@ from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.broken_links import BrokenLinks
 from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.handover import Handover
+from raftmft.node.members.headroom import Headroom
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.level_gate import STARTING

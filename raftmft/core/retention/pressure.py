@@ -2,7 +2,7 @@
 
 Surplus copies go first, and then the oldest trash of all trees. A tree's own trash, versions, protected entries and
 trees under a legal hold or a restore never give way. A member makes the choice in a thread
-(node/chunks/headroom.py), and `apply` checks each entry again.
+(node/members/headroom.py), and `apply` checks each entry again.
 """
 
 from __future__ import annotations

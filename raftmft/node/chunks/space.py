@@ -8,13 +8,15 @@ find out from a refused request.
 
 A full disk accepts content again only when a further 1/RESUME_SHARE of its size is free beyond the reserve. This keeps
 a disk near the limit from changing state with every chunk. Default trash that can give way counts as free space
-(headroom.py).
+(node/members/headroom.py).
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import os
+import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -44,6 +46,8 @@ ANSWERS_S = 0.5
 PATIENCE_S = 60.0
 """How long the trash may take to give way."""
 POLL_S = 0.25
+MAX_DOUBT_S = 2.0
+"""How long a disk that seems to fill up waits for a new measurement of the trash."""
 
 PACE_S = 20.0
 """The window over which the current rate is measured."""
@@ -128,6 +132,9 @@ class DiskMonitor:
         """The size of the cluster's trash that can give way."""
         self.purgeable_bytes = 0
         """The space that this disk can gain from it."""
+        self.trash_measured_s = math.inf
+        """When the last measurement of the trash began, by `time.monotonic`. It is infinite if none is made."""
+        self._fuller_since_s = math.inf
         self.awaited_bytes: list[int] = []
         """The arguments of the running calls of `make_room`."""
 
@@ -157,7 +164,9 @@ class DiskMonitor:
             )
             return self.disk
         before = self.disk
-        self.disk = self._judge()
+        judged = self._judge()
+        if not self._awaits_trash(judged):
+            self.disk = judged
         if self.disk is not before:
             self._log_change(before)
         return self.disk
@@ -223,6 +232,13 @@ class DiskMonitor:
         """Returns whether this disk would have space after `freed_bytes` are freed and its missing copies fetched."""
         missing_bytes = load.missing_bytes if (load := self._load_of(me)) else 0
         return self.now.room + freed_bytes - missing_bytes >= LEAST_ROOM_BYTES
+
+    def _awaits_trash(self, judged: DiskStatus) -> bool:
+        """Returns whether the disk may only seem fuller, because files were deleted after the trash was measured."""
+        now_s = time.monotonic()
+        is_fuller = self.disk < judged <= DiskStatus.FULL and not self.counts_as_full
+        self._fuller_since_s = min(self._fuller_since_s, now_s) if is_fuller else math.inf
+        return is_fuller and self.trash_measured_s < self._fuller_since_s and now_s < self._fuller_since_s + MAX_DOUBT_S
 
     def _judge(self) -> DiskStatus:
         now = self.now

@@ -12,8 +12,8 @@ from raftmft.coordination.swim import DiskStatus, LoadReport
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import space
-from raftmft.node.chunks.headroom import Headroom
 from raftmft.node.chunks.space import DiskMonitor, DiskUsage
+from raftmft.node.members.headroom import Headroom
 from raftmft.store.space import StoreUsage
 from tests.support.core.machine_world import path
 from tests.support.core.retention_world import Keeps
@@ -146,7 +146,8 @@ async def test_the_disk_is_full_only_when_the_last_trash_has_left_it(member):
     await member.headroom.round()
     assert member.trash_files == 0 and member.disk.look() is DiskStatus.FINE
     member.room_bytes -= 5 * PERCENT  # an upload takes the rest
-    assert await member.settle() == {DiskStatus.FULL}
+    await member.settle()
+    assert member.disk.look() is DiskStatus.FULL
 
 
 @pytest.mark.parametrize(("others", "remaining"), [(DiskStatus.FINE, TRASH_FILES), (DiskStatus.FULL, 0)])
@@ -169,12 +170,12 @@ async def test_a_failing_sweep_purges_nothing_and_leaves_the_disk_full_after_a_w
     member.room_bytes = 0
     member.disk.look()
     states = []
-    for _ in range(2):
+    for _ in range(3):
         with pytest.raises(RaftmftError):
             await member.headroom.round()
         states.append(member.disk.look())
         await trio.sleep(space.PATIENCE_S + 1)
-    assert states == [DiskStatus.FINE, DiskStatus.FULL]
+    assert (states[0], states[-1]) == (DiskStatus.FINE, DiskStatus.FULL)
     assert member.trash_files == TRASH_FILES
 
 
@@ -204,3 +205,12 @@ async def test_a_round_is_due_only_after_a_change_or_while_space_is_short(member
     member.room_bytes = PERCENT
     member.disk.look()
     assert await is_due()
+
+
+async def test_a_disk_is_not_full_before_the_latest_deletions_are_counted(member):
+    member.is_paused = True
+    await member.settle(50)
+    member.is_paused = False  # as if all files had only just been deleted
+    member.room_bytes = 0
+    assert member.disk.look() is DiskStatus.FINE
+    assert await member.settle() == {DiskStatus.FINE}

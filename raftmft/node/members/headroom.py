@@ -85,7 +85,9 @@ class Headroom:
         space = self._space
         self._measured_index = self._machine.applied
         self._measured_s = trio.current_time()
+        began_s = time.monotonic()
         space.trash_bytes = await self._read(self._measure)
+        space.trash_measured_s = began_s
         usable_bytes = self._usable(space.trash_bytes)
         # Purged trash counts as free space until it has left this disk.
         space.purgeable_bytes = max(space.purgeable_bytes, usable_bytes)
