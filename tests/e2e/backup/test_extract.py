@@ -111,6 +111,7 @@ def test_extract_and_an_independent_reader_return_every_file(hosts: Hosts, tmp_p
         "failed",
         "event_files",
         "failures",
+        "left_out",
     ]
     assert files_in(out) == FILES | {
         b".versions/ann/dir/caf\xe9.~N~": b"first version",

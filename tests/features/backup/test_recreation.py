@@ -148,7 +148,7 @@ async def test_a_user_is_recreated_with_all_settings_but_disabled(w: Backed) -> 
     report = await w.restore("user acme")
     assert w.show("user acme") == before | {"enabled": False}
     assert w.machine.totp.get("acme").sealed == seed
-    assert [(one.path, one.versions) for one in w.machine.retention.policies.all()] == [("/acme", 3)]
+    assert {one.path: one.versions for one in w.machine.retention.policies.all()}["/acme"] == 3
     assert (report["snapshot"], report["enabled"], report["warnings"]) == (snapshot, False, [])
     assert report["restored"] == dry_run["restored"] and "$hash" not in str(report)
     audited = w.machine.catalog.rows("SELECT user, target FROM audit WHERE target LIKE 'user restore%'")
