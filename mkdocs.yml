@@ -81,6 +81,7 @@ nav:
       - recovery/backups.md
       - recovery/restore-files.md
       - recovery/wrong-partner.md
+      - recovery/erase.md
       - recovery/recover-cluster.md
       - recovery/old-site.md
       - recovery/containers.md

@@ -274,6 +274,7 @@ def test_support_tasks(hosts: Hosts) -> None:
 
 def test_wrong_partner(hosts: Hosts) -> None:
     run_all(hosts.terminal("a"), "docs/recovery/wrong-partner.md")
+    run_all(hosts.terminal("a"), "docs/recovery/erase.md")
 
 
 def test_evidence(hosts: Hosts) -> None:

@@ -29,6 +29,7 @@ HERE = (
     "docs/automation/pull-jobs.md",
     "docs/recovery/retention.md",
     "docs/recovery/wrong-partner.md",
+    "docs/recovery/erase.md",
     "docs/automation/rules.md",
     "docs/accounts/sharing.md",
     "docs/accounts/support.md",
