@@ -20,6 +20,7 @@ from raftmft.core.command import Path as Path
 from raftmft.core.command import Verdict as Verdict
 from raftmft.core.command import by_wire_number
 from raftmft.core.connections.commands import *
+from raftmft.core.erasure.commands import *
 from raftmft.core.expectations.commands import *
 from raftmft.core.fs import commands as _file_commands
 from raftmft.core.fs.commands import *

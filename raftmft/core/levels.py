@@ -42,6 +42,7 @@ from raftmft.core.command import SMALL_FILES as SMALL_FILES
 from raftmft.core.command import WEB_ACCESS as WEB_ACCESS
 from raftmft.core.command import Command
 from raftmft.core.connections import tables as connections
+from raftmft.core.erasure import tables as erasure
 from raftmft.core.expectations import tables as expectations
 from raftmft.core.fs import tables as fs
 from raftmft.core.gateways import tables as gateways
@@ -76,6 +77,7 @@ _DOMAINS = (
     connections,
     pulls,
     recalls,
+    erasure,
     imports,
     gateways,
     mail,

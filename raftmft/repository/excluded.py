@@ -1,4 +1,4 @@
-"""Finds what a snapshot must not return, by the record in a newer one (core/recalls/exclusions.py)."""
+"""Finds what a snapshot must not return, by the record in a newer one (core/erasure/exclusions.py)."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftmft.core import levels
+from raftmft.core.erasure.exclusions import Exclusion, Exclusions, content_key
 from raftmft.core.machine.database import discard
 from raftmft.core.machine.old_state import raise_in_place
-from raftmft.core.recalls.exclusions import Exclusion, Exclusions, content_key
 from raftmft.core.retention.commands import Provenance
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State

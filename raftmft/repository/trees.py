@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from raftmft.core.erasure.exclusions import content_key
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
 from raftmft.core.machine.database import APPLICATION_ID, FORMAT_VERSION
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text
-from raftmft.core.recalls.exclusions import content_key
 from raftmft.core.retention.commands import Provenance
 from raftmft.core.retention.enforcement.removed_trees import IS_REMOVED
 from raftmft.core.sqlite_errors import failure

@@ -97,8 +97,8 @@ def extract(
     file that cannot be extracted is named, the others are still written, and the exit code is 1. The cluster's metadata
     is unpacked into the temporary directory (TMPDIR) meanwhile.
     """
+    from raftmft.core.erasure.exclusions import EXCLUDED
     from raftmft.core.machine.old_state import raise_in_place
-    from raftmft.core.recalls.exclusions import EXCLUDED
     from raftmft.repository.excluded import leave_out, omissions
     from raftmft.repository.extract import omitted_paths
     from raftmft.repository.snapshots import cluster_key_of, load_state, select_snapshot

@@ -1,1 +1,1 @@
-"""The erasure of files, and its completion on the disks of the members."""
+"""What outlasts an erasure: the record of what no restore may return, and its completion on the members' disks."""

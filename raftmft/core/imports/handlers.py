@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import IMPORT
 from raftmft.core.command import RELEASE_0_5, Handlers
+from raftmft.core.erasure.exclusions import EXCLUDED, Exclusions
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Space, Version, VersionSource, check_space
 from raftmft.core.fs.attributes import MAX_TIME_S
@@ -30,7 +31,6 @@ from raftmft.core.inspection.verdicts import uninspected
 from raftmft.core.manifest import ENCRYPTION_BYTES, MAX_FILE_SIZE, Manifest
 from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text, text_of
 from raftmft.core.outcome import Code
-from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions
 from raftmft.core.retention.commands import RestorePut
 from raftmft.core.retention.prediction import predict_protection
 from raftmft.core.retention.restore.handlers import BUSY, MAX_TEXT_CHARS, is_busy

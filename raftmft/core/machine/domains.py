@@ -15,6 +15,7 @@ from raftmft.core.branding.logo import Logo
 from raftmft.core.command import Command, Handlers, TypedCommand
 from raftmft.core.connections.outages import DestinationHandlers
 from raftmft.core.connections.registry import Connections
+from raftmft.core.erasure.exclusions import Exclusions
 from raftmft.core.erasure.marker import ErasureMarker
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.fs.archives import Archives
@@ -47,7 +48,6 @@ from raftmft.core.option_store import Options
 from raftmft.core.pause import RestorePause
 from raftmft.core.pulls.wiring import PullsDomain
 from raftmft.core.recalls.erasure import Erasures
-from raftmft.core.recalls.exclusions import Exclusions
 from raftmft.core.recalls.handlers import Recalls
 from raftmft.core.recalls.unrenamed import UnrenamedUploads
 from raftmft.core.renaming.handler import Renaming

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_7, Command, Frees, Verdict, command
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_7, Command, Verdict, command
 
 
 @command(985, RELEASE_0_5)
@@ -35,16 +35,6 @@ class DirectoryRecall(Command):
     to_tree: int = 0
     reason: str = ""
     actor: str = ""
-
-
-ExclusionRow = tuple[int, str, str, int, int, int, int, int]
-
-
-@command(1341, RELEASE_0_7, Frees.NEVER)
-class ExclusionsAdopt(Command):
-    """Adds rows of a lost cluster's record (exclusions.py) to that of the restored one. Value: {}."""
-
-    rows: tuple[ExclusionRow, ...]
 
 
 @command(1320, RELEASE_0_7)

@@ -14,6 +14,7 @@ from typing import Any
 from raftmft.core.as2.messages import MessageStore
 from raftmft.core.audit.kinds import DROPPED_BY, ERASED, ERASED_VERSION, Recall
 from raftmft.core.command import Handlers
+from raftmft.core.erasure.exclusions import Exclusions
 from raftmft.core.erasure.marker import ErasureMarker
 from raftmft.core.fs.namespace import DIRECTORY
 from raftmft.core.fs.wiring import FsDomain
@@ -23,7 +24,6 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.recalls.commands import FileErase, PathErase
-from raftmft.core.recalls.exclusions import Exclusions
 from raftmft.core.recalls.handlers import MAX_REASON_CHARS, Recalls
 from raftmft.core.recalls.queries import AT_ONCE, CHANGED, NAMELESS_UPLOADS, RecallLocation, RecallQueries
 from raftmft.core.retention.enforcement.gate import HELD, Protected

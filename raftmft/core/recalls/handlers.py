@@ -15,6 +15,7 @@ from typing import Any
 from raftmft.core.as2.messages import MessageStore
 from raftmft.core.audit.kinds import HIDDEN, MOVED, REMOVED, Recall
 from raftmft.core.command import Handlers
+from raftmft.core.erasure.exclusions import Exclusions
 from raftmft.core.expectations.records import Arrival
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.fs import origins
@@ -27,7 +28,6 @@ from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.recalls.commands import DirectoryRecall, FileRecall
-from raftmft.core.recalls.exclusions import Exclusions
 from raftmft.core.recalls.queries import (
     AT_ONCE,
     CHANGED,

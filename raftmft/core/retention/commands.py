@@ -169,7 +169,7 @@ class RestorePut(Command):
 
 @immutable
 class Provenance:
-    """Identifies an entry of a snapshot or a history to the record of exclusions (recalls/exclusions.py).
+    """Identifies an entry of a snapshot or a history to the record of exclusions (erasure/exclusions.py).
 
     The entry was at `path` in a tree of this `origin` at `time_ms`. `inodes` lead from the tree's root to the entry, if
     they are known. `content` is from `content_key`, or "" for a directory or link.

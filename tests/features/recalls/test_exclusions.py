@@ -8,9 +8,9 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.command import RELEASE_0_6
+from raftmft.core.erasure.exclusions import EXCLUDED
 from raftmft.core.fs.namespace import DIRECTORY
 from raftmft.core.outcome import Code
-from raftmft.core.recalls.exclusions import EXCLUDED
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.core.retention.restore.past import PastTree

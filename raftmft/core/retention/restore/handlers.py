@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import ACCEPTED, NOT_INSPECTED_BY, REFUSED_BY, REMOVED_BY_RESTORE, RESTORED
 from raftmft.core.command import Handlers, Path
+from raftmft.core.erasure.exclusions import EXCLUDED, Exclusions
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Space, Version, VersionSource
 from raftmft.core.fs.attributes import MAX_TIME_S
@@ -20,7 +21,6 @@ from raftmft.core.inspection.verdicts import uninspected
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text
 from raftmft.core.outcome import Code
-from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions
 from raftmft.core.retention.commands import CheckedRestorePut, RestorePut, RestoreRecord, RestoreRemove
 from raftmft.core.retention.restore.screening import NO_LINK, Screening
 from raftmft.core.retention.trash import TrashStore

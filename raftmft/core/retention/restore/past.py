@@ -6,11 +6,11 @@ import sqlite3
 from collections.abc import Iterator
 
 from raftmft.core.command import Path
+from raftmft.core.erasure.exclusions import content_key
+from raftmft.core.erasure.tables import origin_sql
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.names import MAX_PATH_BYTES, path_text
-from raftmft.core.recalls.exclusions import content_key
-from raftmft.core.recalls.tables import origin_sql
 from raftmft.core.retention.commands import Provenance
 from raftmft.core.retention.enforcement.history import fingerprint_of
 from raftmft.core.retention.restore.entries import Wanted

@@ -25,7 +25,7 @@ CREATE, REPLACE, ATTRIBUTES, REPAIR, REMOVE = CHANGES = ("create", "replace", "a
 LEAVE = "leave"
 """The action that only lists an entry which is newer than the requested time, and stays."""
 OMIT = "omit"
-"""The action that only lists a wanted entry which no restore may return (recalls/exclusions.py)."""
+"""The action that only lists a wanted entry which no restore may return (erasure/exclusions.py)."""
 TOTALS = (*CHANGES, LEAVE, OMIT, "problems", "permanent", "unchanged")
 PAGE = 1000
 _WANTED = (

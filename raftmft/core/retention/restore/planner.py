@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_7, Path
+from raftmft.core.erasure.exclusions import EXCLUDED, Exclusions
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Space, check_space
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS, SERVER_TIME
@@ -26,7 +27,6 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text
 from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code
-from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions
 from raftmft.core.retention.enforcement.history import fingerprint_of
 from raftmft.core.retention.enforcement.policies import TreePolicy
 from raftmft.core.retention.restore.entries import RestoreRequest, Wanted

@@ -9,6 +9,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import FILE_ADDED, Resent
 from raftmft.core.command import RELEASE_0_7, Handlers
+from raftmft.core.erasure.exclusions import EXCLUDED, Exclusions, content_key
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Version, VersionSource
 from raftmft.core.fs.namespace import FILE_MODE
@@ -16,7 +17,6 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.manifest import EMPTY
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
-from raftmft.core.recalls.exclusions import EXCLUDED, Exclusions, content_key
 from raftmft.core.retention.commands import Provenance
 from raftmft.core.retention.trash import TrashStore, recall_of
 from raftmft.core.rules import detached, retries

@@ -1,4 +1,4 @@
-"""Repeats the lost cluster's erasures and recalls in a restored one (core/recalls/exclusions.py).
+"""Repeats the lost cluster's erasures and recalls in a restored one (core/erasure/exclusions.py).
 
 Unlike a revocation, this is not optional. Only a legal hold or write-once period of the restored state prevents it.
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from raftmft.core import commands as c
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.recalls.exclusions import Exclusion
+from raftmft.core.erasure.exclusions import Exclusion
 from raftmft.core.recalls.queries import AT_ONCE
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.retention.enforcement.policies import Policies

@@ -23,10 +23,10 @@ from enum import IntEnum
 from itertools import accumulate
 
 from raftmft.core.command import RELEASE_0_7, Handlers
+from raftmft.core.erasure.commands import ExclusionRow, ExclusionsAdopt
+from raftmft.core.erasure.tables import CONTENT_KEY, EXCLUDE, RECALLED_ROWS, WHOLE_PATH, origin_sql
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of
-from raftmft.core.recalls.commands import ExclusionRow, ExclusionsAdopt
-from raftmft.core.recalls.tables import CONTENT_KEY, EXCLUDE, RECALLED_ROWS, WHOLE_PATH, origin_sql
 from raftmft.core.retention.commands import Provenance
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
