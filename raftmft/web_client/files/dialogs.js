@@ -95,7 +95,7 @@ export function useBatch(folder, entries) {
         ${failures.length > MAX_LISTED_FAILURES && html`
           <p>${number(failures.length - MAX_LISTED_FAILURES)} more failed.</p>`}
       </div>`}`;
-  return { run, status, isRunning };
+  return { run, status, hasFailed: failures.length > 0 };
 }
 
 export function DeleteDialog({ folder, entries, onClose }) {

@@ -38,15 +38,15 @@ function restoredText(entries, files) {
 /** Begins to restore at once, and stays open only if a part fails. */
 function RestoreDialog({ folder, entries, onClose }) {
   const files = useMemo(() => entries.flatMap((entry) => entry.files), []);
-  const { run, status, isRunning } = useBatch(folder, files);
+  const { run, status, hasFailed } = useBatch(folder, files);
   const restore = async () => await run(restoreDeleted, () => restoredText(entries, files)) && onClose();
   useEffect(() => void restore(), []);
   return html`
     <${Dialog} title="Restore ${described(entries)}" onClose=${onClose}>
       ${status}
       <div class="buttons">
-        <button onClick=${() => onClose()}>${isRunning ? "Stop" : "Close"}</button>
-        <button class="primary" disabled=${isRunning} onClick=${restore}>Try again</button>
+        <button onClick=${() => onClose()}>${hasFailed ? "Close" : "Stop"}</button>
+        ${hasFailed && html`<button class="primary" onClick=${restore}>Try again</button>`}
       </div>
     <//>`;
 }

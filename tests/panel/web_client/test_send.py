@@ -202,7 +202,8 @@ def test_a_sending_is_corrected_extended_deleted_and_found_in_the_history(browse
         check_page(visitor, "visitor")
 
     button(tab, "Delete files now").click()
-    confirm(tab, "Delete permanently")
+    expect(tab.get_by_role("dialog")).to_contain_text("in the trash for 30 days. To get them back, ask your admin")
+    confirm(tab, "Delete")
     expect(main).to_contain_text("The files were deleted.")
     tab.goto("/#/links/history?q=nobody")
     expect(main).to_contain_text("No link matches")
