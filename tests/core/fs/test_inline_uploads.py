@@ -144,13 +144,19 @@ def test_an_open_that_would_be_refused_or_would_affect_others_is_not_inline(r):
     r.checkpoint(r.ann, r.begin(r.ann, "partial")["upload"], 5)
     for name in ("plain", "f/kept"):
         r.put(r.ann, name)
-    r.policy(trash_s=60)
+    r.policy(versions=1)
     assert prepare(r, "plain") and prepare(r, "f/new") and prepare(r, "new", truncate=False)
     assert not prepare(r, "plain", truncate=False)
     for name in ("partial", "f/kept", "f/d", "missing/a", ""):
         assert not prepare(r, name), name
     r.rule(on=["inspect"], names="*.exe", min_bytes=100)
     assert prepare(r, "a.txt") and not prepare(r, "a.exe") and not prepare(r, "plain")
+
+
+def test_an_inline_overwrite_puts_the_old_content_into_the_default_trash(r):
+    r.put(r.ann, "f/a", 7)
+    r.ok(put_file(r, prepare(r, "f/a"), 33))
+    assert r.kept("/:f", trash=True) == [7]
 
 
 def test_an_open_that_a_marker_would_announce_is_not_inline(r):
