@@ -118,8 +118,8 @@ def bench(
     container's CPU quota, and file systems without their own block device, such as ZFS, are not measured.
 
     The temporary user starts no rules or inspections, and is left out of transfer lists and reports. All uploaded
-    files are removed at the end. Transfers that are aborted then count toward MB/s, but not toward files or latencies.
-    An interrupted run writes no report.
+    files are removed at the end; those of --user go to that user's trash. Transfers that are aborted then count toward
+    MB/s, but not toward files or latencies. An interrupted run writes no report.
     """
     if compare is not None:
         if report_dir is not None:

@@ -131,7 +131,6 @@ def test_the_result_of_an_earlier_step_is_sent(flow: Flow, peer: Peer) -> None:
 
 
 def test_a_resend_is_a_new_message(flow: Flow, peer: Peer) -> None:
-    flow.cluster.run("retention", "set", "/demo", "--trash", "1d")
     flow.start(edi=b"order")
     event = flow.event("done")
     flow.cluster.run("transfer", "resend", str(event["facts"]["index"]), "--rule", flow.name)

@@ -310,7 +310,8 @@ def test_a_run_reports_a_damaged_checkpoint_and_reads_it_only_while_it_is_pinned
 def add_version(site, content):
     site.world.index += SPAN
     site.db.execute(
-        "INSERT INTO kept VALUES (?1, 1, 1, '/a', ?1, 0, 0, 0, 0, 0, '', ?2, ?3, ?4, NULL)",
+        "INSERT INTO kept (version, tree, file, path, at, time_ms, gone_ms, maker, mode, mtime, digest, size, depth, "
+        "ids, author) VALUES (?1, 1, 1, '/a', ?1, 0, 0, 0, 0, 0, '', ?2, ?3, ?4, NULL)",
         (site.world.index, content.size, content.depth, content.ids),
     )
 
