@@ -176,6 +176,8 @@ class RecallsApi:
         members = sorted(member.name for member in self._machine.members.list() if member.id in waiting)
         what = f"Version {plan.request.version} of " if plan.request.version else ""
         outcome = f"{what}{plan.source.text} is erased."
+        if plan.is_only_in_backups:
+            outcome = f"Nothing was found at {plan.source.text}. Restores from backups now leave out that path."
         if members:
             outcome += f" These members have yet to confirm that it has left their disks: {', '.join(members)}."
         return {**result, "unconfirmed": members, "outcome": outcome}

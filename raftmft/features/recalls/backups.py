@@ -37,11 +37,16 @@ async def in_backups(machine: Machine, list_snapshots: SnapshotLister, plan: Rec
         what = "could not be listed, and may have the content"
         times_ms = [now_ms, target.good_ms]
         with trio.move_on_after(TARGET_LIMIT_S), suppress(RaftmftError):
-            snapshots = [one for one in (await list_snapshots(target))["snapshots"] if one["index"] >= since]
+            listed = (await list_snapshots(target))["snapshots"]
+            snapshots = [one for one in listed if one["index"] >= since]
+            if not plan.request.version and (older := len(listed) - len(snapshots)):
+                earlier = f"may have earlier files of that path in {counted(older, 'older snapshot')}"
+                sentences.append(f"Backup target {target.name} {earlier}, which restores also leave out.")
             if not snapshots:
                 return
             span = " to ".join(dict.fromkeys((snapshots[0]["id"], snapshots[-1]["id"])))
-            what = f"still has the content in {counted(len(snapshots), 'snapshot')} ({span})"
+            verb = "may have" if plan.is_only_in_backups else "still has"
+            what = f"{verb} the content in {counted(len(snapshots), 'snapshot')} ({span})"
             times_ms = [int(1000 * datetime.fromisoformat(one["time"]).timestamp()) for one in snapshots]
         expiry = await trio.to_thread.run_sync(_expiry, target, times_ms, now_ms)
         sentences.append(f"Backup target {target.name} {what}. {expiry}.")

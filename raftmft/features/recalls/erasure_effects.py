@@ -43,6 +43,8 @@ class ErasureEffects(Effects):
         if plan.refusal:
             return Impact(refusal=plan.refusal.text)
         impact = Impact()
+        if plan.is_only_in_backups:
+            impact.warnings.append(f"There is no {plan.source.text}, not even in the trash, so check the spelling.")
         kept = [file for file in self._files if not file.inode]
         for kind, files in (("files", [file for file in self._files if file.inode]), ("kept", kept)):
             impact.lose(kind, Amount(len(files), sum(file.size for file in files)), "Erases")

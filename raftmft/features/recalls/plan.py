@@ -48,6 +48,11 @@ class RecallPlan:
     fingerprint: str = ""
     """Changes if any entry is added, replaced or removed, or would get another destination."""
 
+    @property
+    def is_only_in_backups(self) -> bool:
+        """Whether the cluster has nothing left at the path of an erasure."""
+        return len(self.items) == 1 and self.items[0].kind == PATH
+
     def of_kind(self, kind: int) -> list[Item]:
         """Returns the files, the directories or the symbolic links."""
         return [item for item in self.items if item.kind == kind]
@@ -87,7 +92,9 @@ def _to_erase(view: ConfigView, queries: RecallQueries, source: RecallLocation, 
     items = remains(view, source, entries) + entries
     if not items:
         queries.check_not_mounted(source)
-        raise Refuse(Code.NOT_FOUND, f"there is no {shown}, not even in the trash; see raftmft file list")
+        # Snapshots outlast the trash, and the erasure keeps restores from returning what they have.
+        if not view.rows("SELECT 1 FROM backup_targets LIMIT 1"):
+            raise Refuse(Code.NOT_FOUND, f"there is no {shown}, not even in the trash; see raftmft file list")
     if not recursive and (source.kind == DIRECTORY or any(item.path.startswith(f"{source.text}/") for item in items)):
         raise Refuse(Code.IS_A_DIRECTORY, f"{shown} is or was a directory; add --recursive to erase everything in it")
     return [Item(source.text, "", PATH), *items]

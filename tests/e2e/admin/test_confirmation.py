@@ -112,4 +112,4 @@ def test_an_erasure_needs_a_confirmation_and_names_the_snapshots_that_have_the_f
     assert code == 130
     assert "far still has the content in 1 snapshot" in shown and "-01-01, if backups run as scheduled" in shown
     assert at_terminal(node, *erase, typed=b"y\n")[0] == 0
-    assert b"not even in the trash" in node.run(*erase, "--yes", check=False).stderr
+    assert b"Nothing was found at /:scans/a" in node.run(*erase, "--yes").stdout

@@ -336,12 +336,22 @@ async def test_the_preview_names_the_snapshots_and_their_expiry(site, monkeypatc
         "near still has the content in 2 snapshots (s12 to s13). The last such snapshot expires on 2027-01-20" in text
     )
     assert "(s12 to s13). It has no keep rules, so its snapshots never expire" in text
+    assert "near may have earlier files of that path in 1 older snapshot" in text
 
     async def fail(target):
         raise RaftmftError("it is offline")
 
     site.list_snapshots = fail
     assert "near could not be listed, and may have the content" in await preview_text(site, "/ann/a")
+
+
+async def test_a_path_that_only_backups_have_can_be_erased(site):
+    site.ok(c.BackupTargetSet("far", 0, TargetSettings("/far", {}, "0 3 * * *", {}).encode(), b"sealed"))
+    site.snapshots = [{"id": "s1", "index": 1, "time": "2027-01-11T03:00:00Z"}]
+    text = await preview_text(site, "/ann/gone")
+    assert "check the spelling" in text and "far may have the content in 1 snapshot" in text
+    assert (await site.erase("/ann/gone"))["outcome"].startswith("Nothing was found at /ann/gone")
+    assert ("/gone",) in site.machine.catalog.rows("SELECT path FROM exclusions WHERE is_erased")
 
 
 @pytest.mark.parametrize("schedule", ["0 3 * * *", "0 */6 * * *", "0 3 * * 0"])
