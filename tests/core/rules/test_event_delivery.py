@@ -70,6 +70,7 @@ def test_numbers_count_up_and_skip_a_name_that_is_being_uploaded(r, name, number
 
 # --- results ---------------------------------------------------------------------------------------------------------
 def test_a_result_is_kept_for_later_steps_until_the_event_is_done(r):
+    r.switch_off_trash()
     r.rule(names="*.csv", steps=4)
     r.put(r.ann, "a.csv", 5)
     r.convert(1, "/ann/a.pgp", 9)

@@ -80,7 +80,6 @@ def test_a_selection_is_moved_and_only_an_explicit_restore_brings_removed_files_
     assert request.value.post_data_json["fingerprint"]
     expect(dialog).to_have_count(0)
     assert b"there is no" in cluster.run("file", "remove", "/demo/new/a", "/demo/new/missing", check=False).stderr
-    cluster.run("retention", "set", "/demo", "--trash", "1d")
     before = datetime.now(UTC).isoformat()
     cluster.run("file", "remove", "/demo/new/a", "/demo/new/d", "/demo/new/d/b", "--recursive")
     plan = cluster.run("file", "restore", "/demo/new", "--all", "--as-of", before, "--dry-run", "-o", "json")

@@ -85,6 +85,7 @@ def test_removing_a_rule_deletes_nothing(r):
 
 
 def test_expiry_moves_a_file_and_its_versions_to_the_trash_and_touches_nothing_else(r):
+    r.switch_off_trash()
     fill(r, "/:f", "f/")
     r.policy(expire_s=60)
     r.wait(HOUR)
