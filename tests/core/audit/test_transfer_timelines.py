@@ -576,8 +576,7 @@ def test_the_delivery_state_of_a_download_rule_belongs_to_the_download(w):
     w.fetch("a")
     w.act(1, "delete")
     assert [one.delivery for one in w.transfers()] == ["none", "done"]
-    removed_and_kept = ["deleted /ann/a"] * 2
-    assert w.story(1) == ["uploaded /ann/a", "downloaded /ann/a", *removed_and_kept, "action /ann/a", []]
+    assert w.story(1) == ["uploaded /ann/a", "downloaded /ann/a", "deleted /ann/a", "action /ann/a", []]
 
 
 def test_the_delivery_of_a_rule_on_failed_uploads_is_not_that_of_the_file_with_the_same_name(w):

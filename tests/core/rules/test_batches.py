@@ -98,7 +98,7 @@ def test_only_the_sender_changes_an_open_batch(r):
     send(r, "e x.done", 4)
     r.ok(c.Remove(r.ann, path("f/a")))
     assert (look(r), sizes(r)) == (["e a b2 e x.done"], [10, 3, 10, 4, 4])
-    assert r.kept("/:f/a") == [10]
+    assert r.kept("/:f/a") == [10, 3]
 
 
 def test_a_batch_names_the_senders_of_the_files_that_it_has(r):
