@@ -261,7 +261,7 @@ _PAST_VIEWS = (
     "CREATE INDEX past_groups_by_end ON past_groups (until)",
     "CREATE INDEX past_grants_by_end ON past_grants (until)",
     "CREATE TRIGGER past_views_removed AFTER DELETE ON users BEGIN "
-    "DELETE FROM past_groups WHERE uid = old.uid; DELETE FROM past_grants WHERE holder = old.uid; END",
+    "DELETE FROM past_groups WHERE uid = old.uid; DELETE FROM past_grants WHERE holder = +old.uid; END",
 )
 
 LAYOUTS = {

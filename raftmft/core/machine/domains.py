@@ -186,7 +186,7 @@ class Domains:
         self.renaming = Renaming(
             context, fs.namespace, identity, rules, self.expectations, self._pulls.jobs, self.retention.keepers
         )
-        members.upgrade.apply_default_trash = identity.default_trash.begin_pass
+        members.upgrade.apply_default_trash = identity.default_trash.upgrade
         members.upgrade.lookups = [
             rules.registry.lookup,
             self.expectations.store.lookup,

@@ -44,7 +44,7 @@ class FeatureUpgrade:
         self._audit = audit
         self.lookups: list[Lookup] = []
         """The indexes that are filled when the level reaches 13."""
-        self.apply_default_trash: Callable[[], object] = lambda: None
+        self.apply_default_trash: Callable[[], None] = lambda: None
         """Is called when the level reaches 16, from which every tree has a trash by default."""
         self.handlers: Handlers = {FeatureRaise: self.raise_level}
 

@@ -19,6 +19,7 @@ from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.retention.commands import DefaultTrashStep, RetentionCheck
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS
+from raftmft.core.retention.enforcement.removed_trees import former_path
 from tests.support.core.machine_world import content, path
 from tests.support.core.retention_world import Keeps
 from tests.support.node.document_world import Cluster
@@ -152,7 +153,8 @@ class Observation:
         trees = dict(site.rows(_TREES))
         live = site.rows("SELECT size, uid FROM inodes WHERE version > 0 AND nlink > 0")
         self.live = {size: trees[tree] for size, tree in live}
-        self.kept = {size: trees[tree] for size, tree in site.rows("SELECT size, tree FROM kept")}
+        kept = site.rows("SELECT size, path FROM (SELECT size, tree FROM kept) JOIN policies USING (tree)")
+        self.kept = {size: former_path(tree) for size, tree in kept}
         self.is_inspected = dict(self._uploads(site))
 
     def exposures(self) -> Iterator[tuple[Access, int, Place]]:

@@ -57,9 +57,14 @@ class DefaultTrash:
             self._step()
         return {}
 
+    def upgrade(self) -> None:
+        """Begins to give all trees the built-in default of feature level 16."""
+        self._settings.put(_POSITION, _BEFORE_ALL)
+        self._step()
+
     def update(self, kind: str, name: str) -> None:
         """Updates the tree of one user or folder."""
-        if self._settings.level >= RELEASE_0_5 and self._settings.get(_BEGUN_AT, 0):
+        if self._policies.is_level_16 or (self._settings.level >= RELEASE_0_5 and self._settings.get(_BEGUN_AT, 0)):
             self._update(self._policies.rows(_TREE[kind], name)[0][0])
 
     def with_update(self, add_user: Handler) -> Handler:
