@@ -72,7 +72,7 @@ async def site(tmp_path, partners):
 
 
 async def names(site, path, **query):
-    (rows,) = (await site.api.get(f"{V1}/{path}", **query)).values()
+    (rows,) = (rows for key, rows in (await site.api.get(f"{V1}/{path}", **query)).items() if key != "unlisted")
     return [row.get("name") or row.get("path") or row["network"] for row in rows]
 
 
