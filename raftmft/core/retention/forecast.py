@@ -129,17 +129,17 @@ def forecast_of(reader: sqlite3.Connection, old: TreePolicy | None, new: TreePol
             },
         ).fetchone()
 
-    def purged_by(policy: TreePolicy, time_ms: int) -> dict[int, int]:
-        sizes = _purged(reader, policy, time_ms, settings.level)
-        already = _purged(reader, old, time_ms, settings.level) if old and sizes else {}
+    def purged_by(versions: int, time_ms: int) -> dict[int, int]:
+        sizes = _purged(reader, new, versions, time_ms, settings.level)
+        already = _purged(reader, old, old.versions, time_ms, settings.level) if old and sizes else {}
         return {version: size for version, size in sizes.items() if version not in already}
 
     # From feature level 16, excess versions and the trash of a longer period have a day's grace.
     grace_ms = RESTORABLE_MS if settings.level >= RELEASE_0_7 else 0
-    purged = purged_by(new._replace(versions=MAX_VERSIONS) if grace_ms else new, clock_ms)
+    purged = purged_by(MAX_VERSIONS if grace_ms else new.versions, clock_ms)
     keeps_less = old is not None and (new.trash_ms < old.trash_ms or new.versions < old.versions)
     within_ms = max(new.trash_ms, grace_ms)
-    recent = purged_by(new, clock_ms + within_ms).keys() - purged.keys() if keeps_less else set()
+    recent = purged_by(new.versions, clock_ms + within_ms).keys() - purged.keys() if keeps_less else set()
     restorable_s = RESTORABLE_MS // 1000 if settings.level >= SAFE_TRASH else 0
     return Forecast(
         files, size, is_archived, len(purged), sum(purged.values()), restorable_s, len(recent), within_ms // 1000
@@ -151,11 +151,11 @@ def _clock_ms(reader: sqlite3.Connection, now_ms: int) -> int:
     return int(clock_ms + max(0, min(now_ms - stamp_ms, MAX_GAP_MS)))
 
 
-def _purged(reader: sqlite3.Connection, policy: TreePolicy, clock_ms: int, level: int) -> dict[int, int]:
-    """Returns the size of each kept version that a policy no longer keeps."""
+def _purged(reader: sqlite3.Connection, policy: TreePolicy, versions: int, clock_ms: int, level: int) -> dict[int, int]:
+    """Returns the size of each kept version that a policy no longer keeps, if each file may have `versions`."""
     if policy.holds:
         return {}
-    kept = _TRIMMED.format(tree=policy.tree, versions=policy.versions, author="author" if level >= SAFE_TRASH else 0)
+    kept = _TRIMMED.format(tree=policy.tree, versions=versions, author="author" if level >= SAFE_TRASH else 0)
     is_due = policy.overdue_at(clock_ms)
     purged = dict(reader.execute(f"SELECT version, size FROM {kept} WHERE {is_due}"))
     if 0 < policy.limit_bytes < policy.kept_bytes - sum(purged.values()):

@@ -55,6 +55,7 @@ _KEPT = "version, tree, file, path, at, time_ms, gone_ms, maker, mode, mtime, di
 _KEEP_AT_LEVEL_5 = f"INSERT INTO kept ({_KEPT}) VALUES ({', '.join('?' * 14)})"
 _KEEP = f"INSERT INTO kept ({_KEPT}, author) VALUES ({', '.join('?' * 15)})"
 _KEEP_WITH_INODE = f"INSERT INTO kept ({_KEPT}, author, inode) VALUES ({', '.join('?' * 15)}, ?3)"
+_IN_TRASH = "SELECT version FROM kept WHERE tree = ? AND path = ? AND {} = ? AND ids = ? AND +file = 0 ORDER BY 1"
 _BEGIN_AGE = "INSERT OR REPLACE INTO ages (file, tree, since_ms, turn_ms)"
 
 
@@ -232,13 +233,11 @@ class RetentionGate:
         It counts as removed at its `version`, so a restore of the path still prefers later content.
         """
         policy = self.policies.ensure_over(root)
-        if same := self._rows(
-            "SELECT version FROM kept WHERE tree = ? AND path = ? AND at = ? AND ids = ? AND +file = 0 ORDER BY 1",
-            policy.tree,
-            path,
-            version,
-            content.ids,
-        ):
+        identity = (policy.tree, path, version, content.ids)
+        same = self._rows(_IN_TRASH.format("at"), *identity)
+        if not same and self.policies.is_level_16:  # the overwrite that superseded it has usually kept it already
+            same = self._rows(_IN_TRASH.format("version"), *identity)
+        if same:
             kept = same[0][0]
         else:
             kept = version
@@ -275,7 +274,7 @@ class RetentionGate:
         """Puts the content and the versions of files into the trash, under the given paths in their tree."""
         now = self.policies.clock_ms()
         if policy.trash_ms:
-            self._keep(policy, files, now)
+            self._keep(policy, files, now, is_routine=True)
         self._leave(files, now)
 
     def hide(self, file: int, *, sender: int = 0) -> None:
@@ -378,7 +377,7 @@ class RetentionGate:
     ) -> int:
         """Adds the files' content to `kept`. Returns the last path's number of copies, or a part of a large number.
 
-        A deletion or overwrite `is_routine`. Its own audit record is enough for a default trash, from level 16.
+        A deletion, overwrite or move `is_routine`. Its own audit record is enough for a default trash, from level 16.
         """
         state = self._state
         is_level_16 = self.policies.is_level_16
