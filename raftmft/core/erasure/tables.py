@@ -8,8 +8,9 @@ from raftmft.core.layout import Layout, Table
 CONTENT_KEY = "coalesce(nullif(digest, ''), size || hex(substr(ids, 1, 8)) || hex(substr(ids, -8)))"
 """SQL that identifies the content of a row of `inodes` or `kept`. Not every file has a digest."""
 EXCLUDE = (
-    "INSERT INTO exclusions {} ON CONFLICT DO UPDATE SET time_ms = max(time_ms, excluded.time_ms), "
-    "is_erased = max(is_erased, excluded.is_erased), inode = max(inode, excluded.inode)"
+    "INSERT INTO exclusions {} ON CONFLICT (origin, path, content, version) DO UPDATE SET "
+    "time_ms = max(time_ms, excluded.time_ms), is_erased = max(is_erased, excluded.is_erased), "
+    "inode = max(inode, excluded.inode)"
 )
 
 
