@@ -1,6 +1,6 @@
 """Counts what a 4 KiB file, or a MiB of a large file, costs a cluster, in figures that depend little on the machine.
 
-OpenSSH's `sftp` uploads files with unique content to a new dev cluster, downloads them again and deletes them. The first
+OpenSSH's `sftp` uploads files with unique content to a new dev cluster, downloads them and deletes them. The first
 session uses a follower. Logins are not counted. Work that the cluster defers until shortly after a transfer is counted,
 and what the idle cluster spends in the same time is subtracted. All figures are per file, or per MiB with --mib:
 

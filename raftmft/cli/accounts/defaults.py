@@ -62,7 +62,7 @@ def _row(holder: str, fields: Fields) -> tuple[str, str, str]:
     TRASH,
     type=TrashPeriod(),
     metavar="PERIOD",
-    help="How long deleted and replaced files are kept, such as 30d; 'off' for no default trash.",
+    help="How long deleted files are kept, such as 30d; 'off' ends the cluster's trash or a group's period.",
 )
 def set_defaults(client: Client, output: str, preview: Preview, group: str | None, **terms: Any) -> None:
     """Change the defaults of the cluster or a group.

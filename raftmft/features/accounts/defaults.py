@@ -112,7 +112,7 @@ def _add_trash(view: ConfigView, impact: Impact, group: str, before_s: int, afte
         where = f"The homes of the members of {group}" if group else "Homes and shared folders"
         impact.lines.append(
             f"{where} keep deleted and replaced files for {duration_text(after_s)}, unless they have "
-            "their own period or a longer default. The trash takes disk space outside quotas."
+            "their own period, or a longer default is set. The trash takes disk space outside quotas."
         )
         limit_bytes = view.context.options.get(TRASH_LIMIT_KEY)
         impact.lines.append(

@@ -206,6 +206,7 @@ def test_the_work_for_an_event_does_not_grow_with_the_queue(r):
         r.machine._db.set_progress_handler(None, 0)
         return len(steps)
 
+    r.switch_off_trash()  # which examines the latest copies of an overwritten file
     rule(r, names="*.done")
     rule(r, "open", "decrypt", names="*.pgp")
     send(r, *["a.pgp"] * 30)

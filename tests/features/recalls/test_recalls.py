@@ -14,7 +14,6 @@ from raftmft.features.recalls import api
 from tests.support.core import inspections
 from tests.support.core.expectations_world import Expecting
 from tests.support.core.machine_world import content, path
-from tests.support.core.tenant_world import change
 from tests.support.core.transfers_world import digest
 
 pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
@@ -233,12 +232,13 @@ async def test_a_file_in_a_private_draft_can_be_removed_and_restored_but_not_mov
     w.ok(c.FileRestore(f"/ann/{draft}/a", to="/ann/a"))
 
 
-async def test_a_removed_file_keeps_apply_from_pruning_its_user_without_force(w):
+async def test_a_removed_file_stays_hidden_and_restorable_after_its_user_is_removed(w):
+    w.switch_off_trash()
     w.send("a")
     await w.recall("/ann/a")
-    assert not w.apply(change("remove user ann")).ok
-    w.do("remove user ann", force=True)
-    assert w.machine.catalog.rows("SELECT * FROM recalled") == []
+    w.do("remove user ann")
+    (entry,) = w.machine.retention.trash_store.kept("/ann", trash=True, after=0, limit=10)
+    assert entry["removed_by"] is not None and entry["kept_because"] == "recalled"
 
 
 async def test_one_log_entry_ends_a_bounded_number_of_sessions(w):

@@ -39,39 +39,43 @@ def kept(site: Site) -> int:
     return len(site.rows("SELECT 1 FROM kept"))
 
 
-def purge_of(files: str, size: str) -> str:
-    return (
-        f"/:inbox: {files} ({size}) in the trash or kept as versions will be purged immediately and cannot be restored."
-    )
+def kept_after_the_grace(site: Site) -> int:
+    site.settle()
+    site.wait(24 * HOUR_S)
+    return kept(site)
+
+
+PURGE = "/:inbox: 3 files in the trash or kept as versions will be purged within 1 day."
 
 
 async def test_a_file_that_ends_the_default_trash_and_replaces_a_policy_shows_the_purge(site: Site) -> None:
     text = "options: {trash.default_s: 0}\nretention: {'/:inbox': {expire_s: 90d}}"
     preview = await site.apply_file(text, dry_run=True)
-    assert preview["losses"] == [purge_of("3 files", "2.9 KiB")]
+    assert preview["losses"] == [PURGE]
     assert (await site.question("POST", "/apply", **site.body(text)))["consequences"] == preview["losses"]
     assert kept(site) == 3
     with site.api.confirming(preview["confirmation"]):
         await site.apply_file(text)
-    assert kept(site) == 0
+    assert kept_after_the_grace(site) == 0
 
 
 async def test_removing_a_policy_needs_a_confirmation_unless_the_default_keeps_the_trash(site: Site) -> None:
     assert await site.consequences(*REMOVAL) == ""
-    await site.confirm("PATCH", "/retention", path="/:inbox", trash_s=24 * HOUR_S)
+    await site.confirm("PATCH", "/retention", path="/:inbox", trash_s=48 * HOUR_S)
     await site.do("PUT", NO_DEFAULT, value="0")
-    assert (await site.question(*REMOVAL))["consequences"] == [purge_of("3 files", "2.9 KiB")]
+    assert (await site.question(*REMOVAL))["consequences"] == [PURGE]
     assert kept(site) == 3
     await site.confirm(*REMOVAL)
-    assert kept(site) == 0
+    assert kept_after_the_grace(site) == 0
 
 
-@pytest.mark.parametrize(("hours", "when", "remaining"), [(1, "immediately", 0), (3, "within 3 hours", 3)])
+@pytest.mark.parametrize(("hours", "when", "remaining"), [(1, "1 day", 0), (48, "2 days", 3)])
 async def test_a_shorter_period_needs_a_confirmation(site: Site, hours: int, when: str, remaining: int) -> None:
-    assert f"will be purged {when}" in await site.consequences(
+    assert f"will be purged within {when}" in await site.consequences(
         "PATCH", "/retention", path="/:inbox", trash_s=hours * HOUR_S
     )
-    assert kept(site) == remaining
+    assert kept(site) == 3
+    assert kept_after_the_grace(site) == remaining
 
 
 async def test_a_longer_period_or_an_empty_trash_needs_none(site: Site) -> None:
@@ -86,15 +90,16 @@ async def test_fewer_versions_need_a_confirmation(site: Site) -> None:
     await site.do("PUT", NO_DEFAULT, value="0")
     line = await site.consequences("PATCH", "/retention", path="/:inbox", versions=1, trash_s=HOUR_S)
     assert line.startswith("/:inbox: 5 files")
-    assert kept(site) == 1
+    assert kept_after_the_grace(site) == 1
 
 
 async def test_versions_that_become_trash_count_against_the_limit(site: Site) -> None:
     for _ in range(4):
         site.upload("ann", path("inbox/report"))
     line = await site.consequences("PATCH", "/retention", path="/:inbox", versions=1, max_kept_bytes=1500)
-    assert line.startswith("/:inbox: 5 files")
-    assert kept(site) == 1
+    assert line.startswith("/:inbox: 3 files") and "; 2 files" in line
+    assert kept(site) == 3
+    assert kept_after_the_grace(site) == 1
 
 
 async def test_expiry_needs_a_confirmation_unless_the_files_are_archived(site: Site) -> None:
@@ -167,7 +172,7 @@ async def test_the_token_of_a_preview_confirms_its_call(site: Site, preview, met
     assert shown["consequences"] == (await site.question(method, target, **body))["consequences"]
     with site.api.confirming(shown["confirmation"]):
         await site.do(method, target, **body)
-    assert kept(site) < 5
+    assert kept_after_the_grace(site) < 5
 
 
 async def test_the_token_of_an_apply_does_not_remove_a_grant_that_a_colleague_has_added(site: Site) -> None:
@@ -199,7 +204,7 @@ async def test_a_loss_that_has_shrunk_stays_confirmed(site: Site) -> None:
     assert kept(site) == 2
     with site.api.confirming(question["confirmation"]):
         await site.do(*REMOVAL)
-    assert kept(site) == 0
+    assert kept_after_the_grace(site) == 0
 
 
 async def test_a_token_does_not_confirm_the_loss_of_another_tree(site: Site) -> None:
@@ -210,14 +215,12 @@ async def test_a_token_does_not_confirm_the_loss_of_another_tree(site: Site) -> 
         await site.question("PATCH", "/retention", path="/bob", trash_s=HOUR_S)
 
 
-async def test_ending_a_trash_counts_the_files_that_versions_keep_for_another_hour(site: Site) -> None:
+async def test_ending_a_trash_counts_the_files_that_stay_for_another_day(site: Site) -> None:
     await site.do("PUT", NO_DEFAULT, value="0")
-    await site.do("PATCH", "/retention", path="/bob", trash_s=24 * HOUR_S)
+    await site.do("PATCH", "/retention", path="/bob", trash_s=48 * HOUR_S)
     site.fill_trash("bob", "", 2)
     question = await site.question("PATCH", "/retention", path="/bob", trash_s=0, versions=1)
-    assert question["consequences"] == [
-        "/bob: 2 recent files in the trash or kept as versions will be purged within 1 hour."
-    ]
+    assert question["consequences"] == ["/bob: 2 files in the trash or kept as versions will be purged within 1 day."]
 
 
 async def test_a_file_that_prunes_a_folder_with_its_policy_and_the_default_trash_shows_the_loss(site: Site) -> None:

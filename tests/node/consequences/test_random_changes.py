@@ -138,7 +138,8 @@ def check_preview(lines: list[str], real: Effects) -> None:
             kind = "inheritance"
             is_needed = match[1] in real.inherited
         elif match := re.match(r"(/\S+): ", line):
-            shown.lost[match[1]] = sum(map(int, re.findall(r"(\d+) files?\b", line)))
+            immediate = " ".join(clause for clause in line.split("; ") if "purged within" not in clause)
+            shown.lost[match[1]] = sum(map(int, re.findall(r"(\d+) files?\b", immediate)))
             kind = "loss"
             is_needed = match[1] in real.lost
         else:

@@ -105,29 +105,29 @@ async def test_removing_a_folder_counts_each_kind_of_data_and_names_users_and_ru
     impact = await w.preview("folder-remove", name="f", force="true")
     assert impact.lost == {
         "files": (1, 1),
-        "versions": (1, 2),
-        "trash": (1, 4),
         "held_files": (1, 8),
         "partials": (1, 16),
         "uploads": (1, 0),
         "users": (2, 0),
     }
+    assert "The trash keeps 3 files (7 B) as /:f:removed:" in impact.text
     assert "from 2 users: ann, bob" in impact.text and "retention policy" in impact.refusal
     assert "--force" in (await w.preview("folder-remove", name="f")).refusal
     w.policy(versions=0, trash_s=0)
     impact = await w.preview("folder-remove", name="f", force="true")
     assert not impact.refusal and impact.warnings[0].startswith("Rule scan names folder f")
-    assert await w.client().do("DELETE", f"{V1}/folders/f?force=true") == {"warnings": impact.warnings}
+    assert (await w.client().do("DELETE", f"{V1}/folders/f?force=true"))["warnings"] == impact.warnings
 
 
-async def test_a_folder_with_recently_expired_files_needs_force_as_predicted(w):
+async def test_a_folder_with_recently_expired_files_keeps_them_and_needs_no_force(w):
     w.put(w.ann, "f/a", 1)
     w.wait(600)
     w.policy(expire_s=360)
     w.policy(expire_s=0)
     impact = await w.preview("folder-remove", name="f")
-    assert impact.lost["trash"] == (1, 1) and "--force" in impact.refusal
-    assert (await w.client().refused("DELETE", f"{V1}/folders/f"))[0] == 409
+    assert "The trash keeps 1 file (1 B)" in impact.text and not impact.refusal
+    await w.client().do("DELETE", f"{V1}/folders/f")
+    assert w.kept("/:f", trash=True) == [1]
 
 
 async def test_removing_a_user_counts_its_home_and_its_partials_everywhere(w):
@@ -142,14 +142,13 @@ async def test_removing_a_user_counts_its_home_and_its_partials_everywhere(w):
     impact = await w.preview("user-remove", name="ann")
     assert impact.lost == {
         "files": (1, 1),
-        "versions": (1, 2),
-        "trash": (1, 4),
         "held_files": (1, 8),
         "partials": (2, 48),
         "sessions": (1, 0),
         "uploads": (2, 0),
         "users": (1, 0),
     }
+    assert "The trash keeps 3 files (7 B) as /ann:removed:" in impact.text
     assert "Keeps 1 file waiting for inspection (128 B)" in impact.text
     w.policy("/ann", versions=0, trash_s=0)
     assert "Rule scan names user ann" in (await w.client().do("DELETE", f"{V1}/users/ann"))["warnings"][0]

@@ -55,7 +55,7 @@ def test_removing_a_user_deletes_only_its_partials_in_a_folder(r):
 
 
 @pytest.mark.parametrize(("words", "tree", "mount"), [("user ann", "/ann", ""), ("folder f", "/:f", "f/")])
-def test_removing_a_tree_needs_force_and_no_retention_policy_and_keeps_event_content(r, words, tree, mount):
+def test_removing_a_tree_needs_force_and_no_retention_policy_and_keeps_its_trash_and_events(r, words, tree, mount):
     held, good = fill(r, tree, mount)
     assert "retention policy" in r.apply(change(f"remove {words}", force=True)).rejection.text
     r.ok(rc.RetentionSet(tree, **OFF))
@@ -63,7 +63,8 @@ def test_removing_a_tree_needs_force_and_no_retention_policy_and_keeps_event_con
     assert left(r) == ALL
     r.do(f"remove {words}", force=True)
     r.ok(HeldVerdict(held, good))
-    assert left(r) == {"event"} and r.last()["outcome"] == "dropped: its user or folder was removed"
+    assert r.last()["outcome"] == "dropped: its user or folder was removed"
+    assert left(r) == {"event", "file", "version", "trash"}
 
 
 def test_removing_a_group_deletes_nothing_and_its_held_file_is_still_inspected(r):
