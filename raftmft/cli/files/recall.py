@@ -157,7 +157,7 @@ def _print_result(done: dict[str, Any], request: dict[str, Any]) -> None:
     elif request["version"]:
         line = f"version {request['version']} of {path} is hidden from users"
     else:
-        undo = f"; to undo this: raftmft file restore {quote(path)}{' --all --removed' * request['recursive']}"
+        undo = f"; to undo this: raftmft file restore {quote(path)} --all --removed"
         line = f"{path} is removed ({files}){undo * bool(done['files'])}"
     click.echo(one_line(line))
     for warning in done["warnings"]:

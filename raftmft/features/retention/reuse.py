@@ -6,9 +6,12 @@ from dataclasses import replace
 
 from raftmft.cluster.walks import Walk
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.outcome import Rejection
+from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention.commands import FileRestore
+from raftmft.core.retention.trash import recall_of
 from raftmft.node.chunks.presence import Presence
+from raftmft.node.runtime.errors import Rejected
+from raftmft.text.display import clipped
 
 MAX_CANDIDATES = 1000
 """The number of retained versions of one path that are read at a time."""
@@ -17,11 +20,19 @@ MAX_CANDIDATES = 1000
 async def checked_restore(machine: Machine, presence: Presence, command: FileRestore) -> FileRestore:
     """Returns the command with the version that was checked, so that no other one is restored.
 
-    Call it after a barrier. Raises as Presence.require does.
+    Call it after a barrier. Raises Rejected, or as Presence.require does.
     """
     version = await _version_to_restore(machine, command)
     if version is None:
         return command
+    if not command.version and (recall := recall_of(machine.namespace, version)):
+        actor, reason = recall
+        why = f" ({reason})" if reason else ""
+        raise Rejected(
+            Code.CONFLICT,
+            f"{actor} has taken the latest content of {clipped(command.path)} away from its users{why}; to restore "
+            f"it all the same, add --version {version}, or see raftmft file versions",
+        )
     await presence.require(machine.browser.kept_content(version), f"version {version} of {command.path}")
     return replace(command, version=version)
 

@@ -85,6 +85,7 @@ def test_a_selection_is_moved_and_only_an_explicit_restore_brings_removed_files_
     plan = cluster.run("file", "restore", "/demo/new", "--all", "--as-of", before, "--dry-run", "-o", "json")
     assert b"this leaves out 2 entries" in plan.stdout
     assert b"skips 2 files" in cluster.run("file", "restore", "/demo/new", "--all").stderr
+    assert b"add --version" in cluster.run("file", "restore", "/demo/new/a", check=False).stderr
     assert cluster.sftp("n1", "ls new/a\n", check=False).returncode
     cluster.run("file", "restore", "/demo/new", "--all", "--removed")
     cluster.sftp("n1", "ls new/a\nls new/d/b\n")
