@@ -42,7 +42,7 @@ def show(client: Client, output: str) -> None:
 
 def _row(holder: str, fields: Fields) -> tuple[str, str, str]:
     factor = "required" if fields[TOTP_REQUIRED] else "exempt" if fields.get(TOTP_EXEMPT) else "-"
-    return holder, factor, value_text(TRASH, fields[TRASH]) if fields[TRASH] else "-"
+    return holder, factor, value_text(TRASH, fields[TRASH]) if fields[TRASH] or holder == "cluster" else "-"
 
 
 @defaults.command(

@@ -95,16 +95,16 @@ class Erasures:
         """A row that has been purged since the preview may still have events."""
         policies = self._gate.policies
         rows = self._rows(
-            "SELECT tree, p.path || k.path, time_ms, digest, size, depth, ids FROM kept k JOIN policies p USING (tree) "
+            "SELECT tree, p.path || k.path, digest, size, depth, ids FROM kept k JOIN policies p USING (tree) "
             "WHERE version = ?",
             command.version,
         )
-        for tree, path, kept_ms, *_ in rows:
+        for _, path, *_ in rows:
             if path != command.path:
                 raise Refuse(Code.CONFLICT, CHANGED)
-            check_kept(policies.get(tree), path, self._state.now_ms - kept_ms)
+            check_kept(policies, command.version, self._state.now_ms)
         released = self._release(command, 0, [])
-        for tree, _, _, digest, *manifest in () if released["again"] else rows:
+        for tree, _, digest, *manifest in () if released["again"] else rows:
             content = Manifest(*manifest)
             self._exclusions.add_kept(command.version, is_erased=True)
             self._rows("DELETE FROM kept WHERE version = ?", command.version)

@@ -92,15 +92,15 @@ class Expiry:
         version = command.version
         content = command.content
         rows = self._rows(
-            "SELECT tree, path, time_ms, digest FROM kept WHERE version = ? AND size = ? AND ids = ?",
+            "SELECT tree, path, digest FROM kept WHERE version = ? AND size = ? AND ids = ?",
             version,
             content.size,
             content.ids,
         )
         if not rows or (policy := self._policies.get(rows[0][0])) is None:
             raise Refuse(Code.NOT_FOUND, no_version(version))
-        _, path, kept_ms, digest = rows[0]
-        check_kept(policy, policy.path + path, self._state.now_ms - kept_ms)
+        _, path, digest = rows[0]
+        check_kept(self._policies, version, self._state.now_ms)
         self._rows("DELETE FROM kept WHERE version = ?", version)
         self._policies.count_kept(policy.tree, -1, -content.size)
         self._audit.record(

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN, Protected, RetentionGate
-from raftmft.core.retention.enforcement.policies import TreePolicy
+from raftmft.core.retention.enforcement.policies import Policies
+from raftmft.core.retention.tables import IS_HELD
 from raftmft.core.state import Refuse
 
 
@@ -26,17 +27,26 @@ def predict_protection(gate: RetentionGate, tree: int, inode: int, *, is_directo
         raise Refuse(Code.PERMISSION, WRITTEN)
 
 
-def check_kept(policy: TreePolicy | None, location: str, age_ms: int) -> None:
-    """Raises Protected if a version or trash entry is evidence, and must stay. Handlers may call this too."""
-    if policy and policy.holds:
+def check_kept(policies: Policies, version: int, now_ms: int) -> None:
+    """Raises Protected if a version or trash entry is evidence, and must stay. Handlers may call this too.
+
+    Below feature level 16, a hold covers all kept content of its tree.
+    """
+    is_covered = IS_HELD if policies.is_level_16 else "1"
+    ((tree, path, kept_ms, is_held),) = policies.rows(
+        f"SELECT tree, path, time_ms, {is_covered} FROM kept WHERE version = ?", version
+    )
+    if (policy := policies.get(tree)) is None:
+        return
+    if policy.holds and is_held:
         raise Protected(
             Code.CONFLICT,
             f"{policy.path} has a legal hold, so its versions and trash stay; see raftmft hold list",
-            location,
+            policy.path + path,
         )
-    if policy and policy.write_once_s and age_ms < 1000 * policy.write_once_s:
+    if policy.write_once_s and now_ms - kept_ms < 1000 * policy.write_once_s:
         raise Protected(
             Code.CONFLICT,
             f"{policy.path} is write-once, so this entry stays for that period; see raftmft retention list",
-            location,
+            policy.path + path,
         )

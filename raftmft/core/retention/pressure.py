@@ -1,7 +1,7 @@
 """Purges the default trash early, when a member needs its space. Requires feature level 16.
 
-Surplus copies go first, and then the oldest trash of all trees. A tree's own trash, versions, protected entries and
-trees under a legal hold or a restore never give way. A member makes the choice in a thread
+Surplus copies go first, and then the oldest trash of all trees. A tree's own trash, versions, protected entries, what
+a legal hold covers and trees under a restore never give way. A member makes the choice in a thread
 (node/members/headroom.py), and `apply` checks each entry again.
 """
 
@@ -17,6 +17,7 @@ from raftmft.core.retention.commands import TrashGiveWay
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.retention.enforcement.policies import TreePolicy
 from raftmft.core.retention.expiry import FILES_AT_ONCE
+from raftmft.core.retention.tables import IS_HELD
 from raftmft.core.settings import ClusterSettings
 
 MAX_CHOSEN = 2000
@@ -27,11 +28,11 @@ _PURGED_UNTIL = "trash_purged_until_ms"
 _PURGED_TREE = "trash_purged_tree"
 """The setting with the tree from which that time comes. If its period is shortened enough, nothing is missing."""
 _CLOCK = "(SELECT clock_ms FROM retention)"
-_UNLOCKED = f"""SELECT * FROM policies p WHERE kept_files AND NOT holds AND NOT EXISTS
+_UNLOCKED = f"""SELECT * FROM policies p WHERE kept_files AND NOT EXISTS
     (SELECT 1 FROM histories h WHERE h.tree = p.tree AND restores > 0 AND pinned_until_ms > {_CLOCK})"""
-_UNPROTECTED = f"FROM kept WHERE tree = ? AND file = 0 AND gone_ms <= {_CLOCK}"
+_UNPROTECTED = f"FROM kept WHERE tree = ? AND file = 0 AND gone_ms <= {_CLOCK} AND NOT {IS_HELD}"
 _PROTECTED = f"FROM kept WHERE tree = ? AND file = 0 AND gone_ms > {_CLOCK}"
-_SURPLUS = f"FROM kept WHERE tree = ? AND is_surplus AND +file = 0 AND gone_ms <= {_CLOCK}"
+_SURPLUS = f"FROM kept WHERE tree = ? AND is_surplus AND +file = 0 AND gone_ms <= {_CLOCK} AND NOT {IS_HELD}"
 
 
 class TrashPressure:
@@ -48,7 +49,8 @@ class TrashPressure:
         now_ms = self._policies.clock_ms()
         for version in () if self._settings.is_paused else command.versions[:FILES_AT_ONCE]:
             for tree, gone_ms, is_surplus in rows(
-                "SELECT tree, gone_ms, is_surplus FROM kept WHERE version = ? AND +file = 0 AND gone_ms <= ?",
+                "SELECT tree, gone_ms, is_surplus FROM kept "
+                f"WHERE version = ? AND +file = 0 AND gone_ms <= ? AND NOT {IS_HELD}",
                 version,
                 now_ms,
             ):
@@ -95,10 +97,10 @@ def purgeable_bytes(reader: sqlite3.Connection) -> int:
 
     if not choose(reader, 1):  # the counters must never promise space that no purge can deliver
         return 0
-    # In a tree without versions, the counter saves reading the unprotected rows.
+    # In a tree without versions or holds, the counter saves reading the unprotected rows.
     return sum(
         size_of(_UNPROTECTED, policy.tree)
-        if policy.versions or policy.scanned is not None
+        if policy.versions or policy.holds or policy.scanned is not None
         else max(0, policy.kept_bytes - size_of(_PROTECTED, policy.tree))
         for policy in _giving_way(reader.execute(_UNLOCKED).fetchall())
     )

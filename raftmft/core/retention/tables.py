@@ -13,6 +13,10 @@ FIRST_SYNTHETIC_VERSION = 1 << 52
 SYNTHETIC_VERSION = f"(version < 0 OR version >= {FIRST_SYNTHETIC_VERSION})"
 """An SQL condition that is true if the `version` of a row in `kept` is not a Raft index."""
 
+IS_HELD = """EXISTS (SELECT 1 FROM holds h CROSS JOIN policies p USING (tree) WHERE h.tree = kept.tree
+    AND (h.inode = kept.inode OR instr(p.path || kept.path || '/', h.path || '/') = 1))"""
+"""An SQL condition that is true if a row in `kept` is of a held file, or at or below a held path. Requires level 16."""
+
 _LEVEL_5 = (
     "CREATE TABLE retention (clock_ms INTEGER NOT NULL, stamp_ms INTEGER NOT NULL, directories INTEGER NOT NULL)",
     "INSERT INTO retention VALUES (0, 0, 0)",

@@ -45,7 +45,7 @@ async def in_backups(machine: Machine, list_snapshots: SnapshotLister, plan: Rec
             if not snapshots:
                 return
             span = " to ".join(dict.fromkeys((snapshots[0]["id"], snapshots[-1]["id"])))
-            verb = "may have" if plan.is_only_in_backups else "still has"
+            verb = "still has" if since else "may have"
             what = f"{verb} the content in {counted(len(snapshots), 'snapshot')} ({span})"
             times_ms = [int(1000 * datetime.fromisoformat(one["time"]).timestamp()) for one in snapshots]
         expiry = await trio.to_thread.run_sync(_expiry, target, times_ms, now_ms)

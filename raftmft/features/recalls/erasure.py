@@ -45,12 +45,6 @@ def kept_items(view: ConfigView, versions: list[int]) -> list[Item]:
     return [Item(path, "", FILE, 0, version, size, digest) for path, version, size, digest in rows]
 
 
-def check_kept_item(view: ConfigView, item: Item, now_ms: int) -> None:
-    """Raises Protected if a row of `kept` must stay."""
-    ((tree, kept_ms),) = view.rows("SELECT tree, time_ms FROM kept WHERE version = ?", item.version)
-    check_kept(view.policies.get(tree), item.path, now_ms - kept_ms)
-
-
 def remains(view: ConfigView, source: RecallLocation, entries: list[Item]) -> list[Item]:
     """Returns all that is left of a path besides its current `entries`."""
     inodes = json.dumps([item.inode for item in entries])
@@ -77,7 +71,7 @@ def remains(view: ConfigView, source: RecallLocation, entries: list[Item]) -> li
 def _may_go(view: ConfigView, item: Item) -> bool:
     """Protected trash of another path does not refuse the erasure. It stays, like a copy."""
     try:
-        check_kept_item(view, item, view.context.state.now_ms)
+        check_kept(view.policies, item.version, view.context.state.now_ms)
     except Refuse:
         return False
     return True

@@ -84,7 +84,9 @@ class ErasureEffects(Effects):
         if started := {one[:2] for one in lists} & dropped:
             impact.warnings.append(f"The other files of {events_text(started)} then need raftmft rule run.")
         if waiting := {one[:2] for one in lists} - dropped:
-            impact.warnings.append(f"Leaves the waiting batch in {events_text(waiting)}.")
+            impact.warnings.append(
+                f"Takes files out of the waiting batch in {events_text(waiting)}, which may then be incomplete."
+            )
 
     def _copies(self) -> Iterator[str]:
         """Reads all files of the cluster, because no index has their content."""

@@ -13,9 +13,9 @@ from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.recalls.queries import RecallLocation, RecallQueries
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
-from raftmft.core.retention.prediction import predict_protection
+from raftmft.core.retention.prediction import check_kept, predict_protection
 from raftmft.core.state import Refuse
-from raftmft.features.recalls.erasure import check_kept_item, kept_items, remains
+from raftmft.features.recalls.erasure import kept_items, remains
 from raftmft.features.recalls.items import PATH, UNFINISHED, Item
 from raftmft.node.config.view import ConfigView
 from raftmft.text.display import clipped
@@ -169,7 +169,7 @@ def _predict(view: ConfigView, queries: RecallQueries, plan: RecallPlan) -> None
             subject = item.path
             try:
                 if erases and item.kind == FILE and not item.inode:
-                    check_kept_item(view, item, view.context.state.now_ms)
+                    check_kept(view.policies, item.version, view.context.state.now_ms)
                     continue
                 at = source if item.path == source.text else queries.locate(item.path)
                 is_directory = item.kind in (PATH, UNFINISHED) or at.kind in (DIRECTORY, None)

@@ -59,7 +59,10 @@ class Model:
 
     def is_free(self, name):
         file = self.files.get(name)
-        return not file or (self.now - file.born >= self.lock and not (self.is_held and name.startswith("d/")))
+        return not file or (self.now - file.born >= self.lock and not self.covers(name))
+
+    def covers(self, name):
+        return self.is_held and name.startswith("d/")
 
     def displace(self, name):
         self.order += 1
@@ -84,10 +87,10 @@ class Model:
         self.files[name] = replace(file, versions=latest[: self.most])
 
     def give_way(self, wanted_bytes):
-        if not self.is_default or self.is_held:
+        if not self.is_default:
             return
         for one in sorted(self.trash, key=lambda one: (not one.is_surplus, one.gone, one.version)):
-            if wanted_bytes > 0:
+            if wanted_bytes > 0 and not self.covers(one.name):
                 wanted_bytes -= one.size
                 self.trash.remove(one)
 
@@ -152,7 +155,7 @@ def erase(w, model, name, does):
     """Takes the steps of `file erase`, up to the first that a hold or the write-once period refuses."""
     rows = w.machine.retention.trash_store.kept(f"/:f/{name}", trash=False, after=0, limit=1000)
     for row, kept in zip(rows, sorted(model.kept(name), key=lambda one: one.version), strict=True):
-        is_free = not model.is_held and model.now - kept.kept_since >= model.lock
+        is_free = not model.covers(kept.name) and model.now - kept.kept_since >= model.lock
         if not does(c.FileErase(row["path"], 0, row["version"]), is_free):
             return
         model.forget(kept)

@@ -47,6 +47,19 @@ def test_the_oldest_trash_of_all_trees_goes_first_and_only_as_much_as_is_wanted(
     assert world.last()["outcome"].endswith("for room")
 
 
+def test_a_hold_keeps_only_the_trash_of_its_path_and_of_its_file(world):
+    for size in (1, 2):
+        world.put(world.ann, "f/draft", size)
+    world.ok(world.rename("f/draft", "f/final"))
+    for name, size in (("f/d/a", 10), ("f/d2", 20), ("f/b", 30)):
+        delete(world, name, size)
+    world.ok(c.HoldAdd("directory", "/:f/d"))
+    world.ok(c.HoldAdd("file", "/:f/final"))
+    assert pressure.purgeable_bytes(world.machine._db) == 50
+    give_way(world, ALL_BYTES)
+    assert sizes(world) == [1, 10]
+
+
 def test_a_limited_choice_is_still_the_oldest(world, monkeypatch):
     monkeypatch.setattr(pressure, "MAX_CHOSEN", 2)
     for name, size in (("a", 1), ("g/b", 2), ("f/c", 3), ("e", 4)):
@@ -75,7 +88,7 @@ def turn_into_a_version(world):
 
 OBSTACLES = {
     "own trash": lambda world: world.policy(trash_s=HOUR),
-    "legal hold": lambda world: world.ok(c.HoldAdd("case", "/:f/d")),
+    "legal hold": lambda world: world.ok(c.HoldAdd("case", "/:f")),
     "restore": lambda world: world.ok(
         c.RestoreRecord("began", pin=tuple(world.machine.retention.policies.trees())[:2])
     ),

@@ -161,7 +161,7 @@ async def test_a_batch_loses_the_file_or_is_dropped_if_it_has_started(site, has_
         site.send("f/all.done", 0)
         site.leave_alone()
         site.ok(c.BatchesStart((1,)))
-    assert ("then need raftmft rule run" if has_started else "Leaves") in await preview_text(site, "/:f/29")
+    assert ("then need raftmft rule run" if has_started else "waiting batch") in await preview_text(site, "/:f/29")
     await site.erase("/:f/29")
     assert referenced(site) == list(range(20, 29))
     assert [batch.files for batch in site.machine.batches.store.select("1")] == ([] if has_started else [9])
@@ -261,6 +261,14 @@ async def test_as2_evidence_is_named_and_withheld(site):
     assert f"AS2 messages ({message.id}) keeps the content" in await preview_text(site, "/:f/a.edi")
     await site.erase("/:f/a.edi")
     assert (messages.body_of(message).withheld, referenced(site)) == (RECALLED, [7])
+
+
+async def test_a_hold_on_another_directory_does_not_refuse_the_erasure(site):
+    for size in (11, 12):
+        site.send("f/a", size)
+    site.ok(c.HoldAdd("case", "/:f/d"))
+    await site.erase("/:f/a")
+    assert referenced(site) == []
 
 
 async def test_a_hold_in_an_earlier_tree_keeps_only_the_trash_there(site):

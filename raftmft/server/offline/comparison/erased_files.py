@@ -84,8 +84,7 @@ def _protected(saved: SavedState, entries: list[ExcludedEntry]) -> set[ExcludedE
             if entry.inode:
                 predict_protection(gate, entry.tree, entry.inode, is_directory=entry.kind == DIRECTORY)
             else:
-                ((kept_ms,),) = saved.rows("SELECT time_ms FROM kept WHERE version = ?", entry.version)
-                check_kept(policies.get(entry.tree), entry.path, saved.state.now_ms - kept_ms)
+                check_kept(policies, entry.version, saved.state.now_ms)
         except Refuse:
             found.add(entry)
     return found
