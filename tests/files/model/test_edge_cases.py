@@ -214,7 +214,7 @@ def test_small_edits_are_correct_around_the_size_that_needs_index_chunks(tmp_pat
         async with two_nodes(tmp_path) as (cluster, w, o):
 
             def depth() -> int:
-                return cluster.world.machine.browser.contents.manifests_since(0, 9)[0][1].depth
+                return cluster.world.machine.browser.contents.manifests_since(0, 99)[-1][1].depth  # after the trash
 
             last = (chunks - 1) * C
             handle = await w.open_file("f", PUT)
