@@ -137,6 +137,8 @@ class Node:
         state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda *_: None)
         epoch = _Epoch(cluster, f"id-{name}")
         self.files = Files(state, epoch, _Chunks(self), _Reads(epoch))  # type: ignore[arg-type]
+        # Its batch needs a trio task, and whether a request prolongs an upload depends on the real clock.
+        self.files._prolong = lambda session, path: None
         self._routes = Routes(
             self.files,
             InlineUploads(state, epoch, _Chunks(self), lambda: True, lambda: False),
