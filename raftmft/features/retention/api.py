@@ -302,19 +302,9 @@ class RetentionApi:
     async def _trash(self, call: Call) -> Any:
         listing = await self._kept("trash", call)
         try:
-            location = self._retention.trash_store.locate(call.query["path"])
+            return listing | {"tree": await read_view(self._path, partial(_tree_of_trash, call.query["path"]))}
         except Refuse as refusal:  # its last entry has just been purged
             raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
-        policy = self._retention.policies.get(location.tree) or TreePolicy(location.tree, location.root, 0)
-        namesakes = self._machine.namespace.removed_trees.named(former_path(location.root))
-        return listing | {
-            "tree": {
-                "trash_s": policy.trash_period_s,
-                "versions": policy.versions,
-                "removed": policy.is_removed,
-                "namesakes": [one.path for one in namesakes if one.tree != location.tree],
-            }
-        }
 
     async def _kept(self, what: str, call: Call) -> Any:
         await self._epoch.barrier()
@@ -336,6 +326,18 @@ class RetentionApi:
                 for row in found
             ]
         }
+
+
+def _tree_of_trash(path: str, view: ConfigView) -> dict[str, Any]:
+    location = view.retention.trash_store.locate(path)
+    policy = view.policies.get(location.tree) or TreePolicy(location.tree, location.root, 0)
+    namesakes = view.fs.namespace.removed_trees.named(former_path(location.root))
+    return {
+        "trash_s": policy.trash_period_s,
+        "versions": policy.versions,
+        "removed": policy.is_removed,
+        "namesakes": [one.path for one in namesakes if one.tree != location.tree],
+    }
 
 
 def _policies(paths: list[str], view: ConfigView) -> list[dict[str, Any]]:

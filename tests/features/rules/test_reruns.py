@@ -74,6 +74,7 @@ def w(tmp_path, monkeypatch, request):
 
 
 async def test_content_without_a_digest_is_found_only_in_its_own_copies(w):
+    w.switch_off_trash()
     w.rule(actions=COPY, folders=["f"])
     w.publish(w.ann, w.begin(w.ann, "/f/a")["upload"], 10, digest="")
     assert "event 1 of rule r is still waiting" in await w.refusal()
@@ -263,6 +264,7 @@ async def test_an_interrupted_resend_continues_without_duplicates(node):
 
 
 async def test_a_preview_counts_what_cannot_be_resent_by_reason(node):
+    node.switch_off_trash()
     for name in "ca":
         node.ok(c.Remove(node.ann, path(f"/f/{name}")))
     node.send("/f/waiting")

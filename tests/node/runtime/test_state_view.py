@@ -35,7 +35,8 @@ async def test_a_search_runs_no_query_on_the_event_loop(world, route, query):
     client = world.client()
     statements = []
     world.machine._db.set_trace_callback(statements.append)
-    assert list((await client.get(f"{V1}/{route}", **query)).values()) == [[]]
+    listed, *_ = (await client.get(f"{V1}/{route}", **query)).values()
+    assert listed == []
     assert statements == []
 
 
