@@ -37,6 +37,7 @@ def mailbox(cluster):
 
 
 def set_up(cluster, url):
+    cluster.switch_off_trash()  # so that an expired sending frees its space
     cluster.run("config", "set", "https.public_url", url)
     cluster.run(
         "user", "add", "clerk", "--password-stdin", "--protocols", "all", "--links", "share", input=CLERK[1].encode()
