@@ -49,6 +49,7 @@ def test_an_open_batch_lists_its_files_and_is_closed_by_hand(page, cluster):
 
 @SHARED_TAB
 def test_the_period_of_downloaded_files_is_edited_and_ends_without_a_policy(page, cluster, tmp_path):
+    cluster.switch_off_trash()
     cluster.run("rule", "add", "collected", "--on", "download", "--do", "delete", "--restorable", "off")
     visit(page, "rule?name=collected")
     page.get_by_role("link", name="Edit").click()

@@ -57,6 +57,7 @@ def site(lone, tmp_path_factory):
 
 
 def test_only_the_chosen_connection_gets_the_files_again(site):
+    site.cluster.switch_off_trash()
     site.rule(
         "push connection=bank",
         "zip to=/demo/out/{{name}}.zip",

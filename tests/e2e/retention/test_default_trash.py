@@ -1,5 +1,7 @@
 """The default trash with real processes."""
 
+import re
+
 import pytest
 
 from raftmft.core.retention.enforcement.default_trash import TREES_AT_ONCE
@@ -20,15 +22,13 @@ def test_a_default_reaches_all_trees_and_is_enforced_after_the_leader_is_killed(
     cluster.kill(killed)
     cluster.leader()
 
-    def has_record(outcome):
-        return any(one["outcome"].startswith(outcome) for one in cluster.audit("--kind", "retention", node=survivor))
-
-    def is_kept():
+    def is_purged_on_time():
+        """Until the pass has reached the home, its files get the built-in period."""
         cluster.sftp(survivor, f"put {file} a\nrm a", check=False)
-        return has_record("kept version")
+        records = cluster.audit("--kind", "retention", node=survivor)
+        return any(re.fullmatch(r"purged version \d+", one["outcome"]) for one in records)
 
-    wait_for("a file in the trash", is_kept)
-    wait_for("the purge", lambda: has_record("purged version"))
+    wait_for("the purge", is_purged_on_time)
 
 
 def test_a_default_limit_is_previewed_and_spares_what_an_administrator_has_removed(clusters, tmp_path):
