@@ -61,7 +61,7 @@ def test_the_trash_protects_files_from_a_move_a_deletion_flood_and_a_mistyped_pe
     node.run("retention", "set", "/:orders", "--delete-after", "1y")
     node.run("file", "restore", "/:orders/2026/moved")
     node.run("retention", "remove", "/:orders", "--yes")
-    wait_for("the ordinary trash to be purged", lambda: trash() == ["/:orders/expired"])
+    assert b"policy changed" in node.run("file", "trash", "/:orders/expired").stdout
     node.run("file", "restore", "/:orders", "--all")
     sftp("clerk", "get orders/2026/moved", "get orders/expired")
     assert (tmp_path / "moved").read_bytes() == (tmp_path / "expired").read_bytes() == data

@@ -18,6 +18,7 @@ from tests.support.rules.icap_scanner import Scanner
 def test_a_home_is_restored_and_unrestorable_files_are_reported(lone: Cluster, tmp_path: Path) -> None:
     (node,) = lone.names
     lone.store_plain()
+    lone.switch_off_trash()
     good = {name: os.urandom(2000) for name in ("same", "twice", "renamed", "inside", "lost", "clean.doc")}
     for name, content in (good | {"junk": b"junk", "infected.doc": b"a sneeze"}).items():
         (tmp_path / name).write_bytes(content)
@@ -138,6 +139,7 @@ def test_the_waiting_events_of_an_attack_do_not_reach_a_mirror_after_the_restore
 
 
 def test_a_restore_destroys_files_that_it_does_not_name_only_when_confirmed(lone: Cluster, tmp_path: Path) -> None:
+    lone.switch_off_trash()
     (tmp_path / "old").write_text("old")
     (tmp_path / "tree").mkdir()
     lone.run("retention", "set", "/demo", "--versions", "1")
