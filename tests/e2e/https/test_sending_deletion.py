@@ -30,6 +30,7 @@ def test_private_files_are_restored_only_by_name_and_to_another_path(lone, tmp_p
         assert [owner.delete(f"/api/drafts/{unwanted['id']}").status_code for _ in range(2)] == [204, 404]
         request = owner.post("/api/links", json={"kind": "request", "private": True}).json()
         assert visitor.put(f"/s/{request['token']}/files/contract.pdf", data=b"signed").ok
+        assert owner.put("/files/public.csv", data=b"public").ok
         said("backup run offsite")
         assert owner.delete(f"/api/links/{sent['id']}/files").status_code == 204
         newer = drafted(owner)
