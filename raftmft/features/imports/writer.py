@@ -152,7 +152,9 @@ class ImportWriter:
     def _destroys(self, entry: ImportEntry) -> bool:
         imports = self._machine.imports
         policy = self._machine.namespace.gate.policies.get(entry.tree)
-        if (policy is not None and policy.trash_ms) or imports.records.get(entry.tree, entry.path) is None:
+        # A default trash may give way at any time.
+        is_kept = policy is not None and (policy.versions or policy.trash_s > 0)
+        if is_kept or imports.records.get(entry.tree, entry.path) is None:
             return False
         try:
             return imports.preview(entry).replaced_bytes > 0
