@@ -47,7 +47,7 @@ def test_apply_asks_on_a_terminal_and_otherwise_needs_yes_for_a_loss(node, tmp_p
             os.close(terminal)
 
     file = tmp_path / "cluster.yaml"
-    file.write_text("retention: {/demo: {trash_s: 1d}}")
+    file.write_text("retention: {/demo: {trash_s: 30d}}")
     assert at_terminal() == ("", 0)
     node.sftp("n1", f"put {file} a\nrm a\n")
 
