@@ -13,6 +13,7 @@ import trio
 
 from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.repairer import Repairer
 from raftmft.core.command import Command
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.machine.state_machine import Machine
@@ -86,6 +87,7 @@ class Node(Protocol):
     vault: Vault
     space: DiskMonitor
     fetcher: ChunkFetcher
+    repairer: Repairer
     contents: ContentStore
     reserve: ReserveKeeper
     presence: Presence

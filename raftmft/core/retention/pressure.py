@@ -8,11 +8,13 @@ a legal hold covers and trees under a restore never give way. A member makes the
 from __future__ import annotations
 
 import heapq
+import json
 import sqlite3
 from collections.abc import Iterator
 from itertools import chain, islice, starmap
 from typing import Any
 
+from raftmft.core.manifest import Manifest
 from raftmft.core.retention.commands import TrashGiveWay
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.retention.enforcement.policies import TreePolicy
@@ -104,6 +106,20 @@ def purgeable_bytes(reader: sqlite3.Connection) -> int:
         else max(0, policy.kept_bytes - size_of(_PROTECTED, policy.tree))
         for policy in _giving_way(reader.execute(_UNLOCKED).fetchall())
     )
+
+
+def added_since(reader: sqlite3.Connection, index: int, versions: list[int]) -> list[tuple[int, Manifest]]:
+    """Returns those of the versions that have entered a default trash after a Raft index, with their content."""
+    rows = reader.execute(
+        "SELECT version, size, depth, ids, p.* FROM kept CROSS JOIN policies p USING (tree) "
+        "WHERE version IN (SELECT value FROM json_each(?)) AND +file = 0 AND at > ?",
+        (json.dumps(versions), index),
+    )
+    return [
+        (version, Manifest(size, depth, ids))
+        for version, size, depth, ids, *policy in rows
+        if TreePolicy(*policy).has_default_trash
+    ]
 
 
 def _giving_way(rows: list[Any]) -> list[TreePolicy]:

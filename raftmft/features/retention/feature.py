@@ -15,6 +15,7 @@ from raftmft.features.retention.file_restore.api import FileRestoresApi
 from raftmft.features.retention.file_restore.job import Services
 from raftmft.features.retention.file_restore.service import FileRestores
 from raftmft.features.retention.impact import add_resumed_expiry
+from raftmft.features.retention.lost_content import LostTrash
 from raftmft.features.retention.model import RetentionPolicy
 from raftmft.features.retention.previews import RetentionPreviews
 from raftmft.node.api.attention import AttentionEntry, count_of
@@ -54,7 +55,13 @@ class RetentionFeature(Feature):
         )
 
     def tasks(self) -> list[Task]:
-        return [*RetentionDuty(self._node.state, self._node.epoch).tasks(), Task("file-restores", self.restores.run)]
+        node = self._node
+        lost_trash = LostTrash(node.state, node.epoch, node.repairer, node.presence)
+        return [
+            *RetentionDuty(node.state, node.epoch).tasks(),
+            Task("file-restores", self.restores.run),
+            Task("lost-trash", lost_trash.round, lost_trash.until_due),
+        ]
 
     def operations(self) -> list[ApiOperation]:
         node = self._node

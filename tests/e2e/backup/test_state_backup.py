@@ -87,10 +87,6 @@ def test_a_backup_is_restored_into_a_cluster_of_another_size(hosts: Hosts, tmp_p
     assert status["verdict"] == "degraded", status
     assert "raftmft file list --damaged lists the files" in " ".join(status["reasons"])
     put(restored, "kept", b"uploaded again")
-    (lost,) = hosts.json(restored, "file", "versions", "/ann/kept")
-    assert (
-        hosts.run("file", "drop", str(lost["version"]), "--yes", "--data-dir", str(restored.data_dir)).returncode == 0
-    )
     with pytest.raises(asyncssh.SFTPNoSuchFile):
         get(restored, "after the backup")
     records = hosts.json_lines(restored, "audit", "query", "--kind", "admin")
