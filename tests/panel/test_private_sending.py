@@ -45,8 +45,7 @@ def set_up(cluster, url):
     cluster.run("folder", "add", "prices")
     for user in ("clerk", "demo"):
         cluster.run("folder", "grant", "prices", "--user", user, "--at", "/", "--rights", "all")
-    for tree in ("/:prices", "/clerk"):
-        cluster.run("retention", "set", tree, "--trash", "30d", "--versions", "5", "--yes")
+    cluster.run("retention", "set", "/:prices", "--trash", "30d", "--versions", "5", "--yes")
     cluster.run("rule", "add", "take", "--on", "upload", "--do", "move to=/:prices/taken/")
 
 

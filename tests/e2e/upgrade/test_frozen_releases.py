@@ -25,6 +25,8 @@ CONTENTS = {path.stem: json.loads(path.read_text()) for path in sorted(FROZEN.gl
 MAX_BYTES = 1_000_000
 CHANGING = {"sessions", "last_login", "last_address", "last_used", "member", "attempts", "due"}
 """Fields of the admin API that change with use. The backups were made later than the list."""
+DEFAULTS = {"default_trash_s"}
+"""Fields with a built-in default that a later version has changed."""
 WORDING = {"error", "problems", "warnings"}
 """Fields with sentences, which a later version may improve."""
 CENTURY_MS = 36_500 * 86_400_000
@@ -82,7 +84,7 @@ def restore(hosts, contents, *source, copies=True):
 
 def stable(value):
     if isinstance(value, dict):
-        return {key: stable(inner) for key, inner in value.items() if key not in CHANGING | WORDING}
+        return {key: stable(inner) for key, inner in value.items() if key not in CHANGING | DEFAULTS | WORDING}
     return list(map(stable, value)) if isinstance(value, list) else value
 
 
