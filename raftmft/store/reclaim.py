@@ -181,6 +181,12 @@ class SegmentReclaimer:
         if files.read_hint(self._directory, segment) is None:
             self._index.adopt(segment)
         with self._index.changing:
+            if files.read_hint(self._directory, segment) is None and not self._index.live_bytes(segment):
+                # Nothing in it could be read, so its garbage cannot be located. It may also have been empty.
+                with suppress(FileNotFoundError):
+                    self._remove(segment)
+                self._space.gone(segment)
+                return True
             hint = self._read_hint(segment)
             layout = self._layout_of(segment, hint, pace)
             if layout.garbage or len(layout.live) * format.HINT_ENTRY < len(hint.entries):

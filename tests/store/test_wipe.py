@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.store import file_system
+from raftmft.store import file_system, format
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import SegmentBusy
 from tests.support.store.chunks import check_held, chunk, filled, make, opened, reclaimed
@@ -129,3 +129,16 @@ def test_a_wipe_is_completed_after_a_power_cut_at_any_step(store, tmp_path, monk
         assert wipe_all(store)
         store.index.sync()
     assert cuts.cuts > 5
+
+
+def test_a_segment_of_which_nothing_can_be_read_is_deleted(tmp_path):
+    directory = tmp_path / "chunks"
+    with closing(opened(directory)) as store:
+        (_, data), place = filled(store, SIZES)[1]
+    with (directory / place.segment).open("r+b") as segment:
+        segment.write(b"damage")
+    (directory / format.hint_name(place.segment)).write_bytes(b"damage")
+    with closing(opened(directory)) as store:
+        assert wipe_all(store)
+        assert not is_on_disk(directory, data)
+        assert store.index.unclean_segments() == set()
