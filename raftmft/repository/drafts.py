@@ -135,6 +135,7 @@ class SnapshotDraft:
         ancestors: Mapping[str, int] | None = None,
         host: Mapping[str, str] | None = None,
         lost: list[str] | None = None,
+        is_extra: bool = False,
     ) -> Snapshot:
         """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
 
@@ -163,6 +164,8 @@ class SnapshotDraft:
         value |= {key: dict(given) for key, given in (("ancestors", ancestors), ("host", host)) if given}
         if lost is not None:
             value["lost"] = lost
+        if is_extra:
+            value["extra"] = True
         snapshot = decode_snapshot(snapshot_id, value)
         repository.check_identity()
         repository.check_owner(info.cluster_id)

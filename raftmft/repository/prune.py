@@ -207,6 +207,7 @@ class _Prune:
         times_ms = {}
         ranks = {}
         not_good = set()
+        extra = set()
         diverged = self.report.diverged
         is_own_time = False
         for done, (name, found) in enumerate(read_snapshots(self._repository, self._ids), 1):
@@ -226,12 +227,14 @@ class _Prune:
                 ranks[name] = rank_of(name, found)
             if not isinstance(found, Snapshot) or found.missing:
                 not_good.add(name)
+            elif found.is_extra:
+                extra.add(name)
             self._progress("reading snapshots", done, len(self._ids))
         doubtful = {name for name, time_ms in times_ms.items() if time_ms != time_of(name)}
         marked: set[str] = set()
         # A kept snapshot may turn out to have lost data, and must then not displace an older one that is intact.
         while True:
-            kept = choose(times_ms, keep, not_good=not_good, now_ms=now_ms, order=ranks.get, doubtful=doubtful)
+            kept = choose(times_ms, keep, not_good=not_good | extra, now_ms=now_ms, order=ranks.get, doubtful=doubtful)
             kept |= times_ms.keys() & protected | diverged.keys()
             if kept <= marked:
                 break

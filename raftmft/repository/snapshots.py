@@ -66,6 +66,8 @@ class Snapshot:
 
     If `missing_list` has only chunks that the cluster had lost and that no current file needs, they are counted in
     `lost` instead of `missing`, and the snapshot is good. `lost_examples` names some versions or other items with them.
+
+    A snapshot that only records an erasure `is_extra`. It displaces no other one in a prune.
     """
 
     id: str
@@ -83,6 +85,7 @@ class Snapshot:
     host: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
     lost: int = 0
     lost_examples: tuple[str, ...] = ()
+    is_extra: bool = False
 
 
 FirstGood = Callable[[list[Snapshot]], Snapshot | None]
@@ -293,6 +296,7 @@ def decode_snapshot(snapshot_id: str, value: Any) -> Snapshot:
         _map_of(value.get("host", {}), str),
         lost,
         tuple(typed(text, str) for text in value.get("lost", ())),
+        typed(value.get("extra", False), bool),
     )
 
 

@@ -86,6 +86,16 @@ def test_a_clock_that_was_ahead_does_not_change_which_later_snapshots_are_kept(
         assert sorted(map(ids.index, prune(repository, keep, now_ms=START_MS + 5 * DAY * HOUR_MS).kept)) == expected
 
 
+def test_the_snapshots_that_follow_erasures_displace_no_scheduled_ones(tmp_path: Path) -> None:
+    with closing(repository_in(new_storage())) as repository:
+        ids = [
+            back_up(repository, tmp_path, blobs([hour]), hour, index=1 + hour, is_extra=hour >= 3).id
+            for hour in range(6)
+        ]
+        kept = prune(repository, Keep(last=2), now_ms=START_MS + 6 * HOUR_MS).kept
+        assert sorted(map(ids.index, kept)) == [1, 2, 4, 5]
+
+
 def test_the_last_snapshots_are_kept_even_if_the_clock_was_behind(tmp_path: Path) -> None:
     with closing(repository_in(new_storage())) as repository:
         ids = [

@@ -150,6 +150,7 @@ class BackupRun:
                 "clock_ms": clock_ms,
                 "bytes_per_s": self._target.settings.bandwidth,
                 "host": node.settings.for_clients,
+                "is_extra": self._job.arguments.get("is_extra", False),
             },
             {"found": self._upkeep.found, "lost": node.losses.confirm},
         )

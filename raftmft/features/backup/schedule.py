@@ -30,6 +30,7 @@ cluster or an extraction cannot know of the erasure.
 """
 
 _ARGUMENTS = {RUN: "{}", PRUNE: '{"incremental": true}'}
+_EXTRA_RUN = '{"is_extra": true}'
 
 
 def due(target: BackupTarget, now: int, erased_ms: int = 0) -> tuple[str, int] | None:
@@ -102,6 +103,8 @@ class BackupScheduler:
                 continue
             if all(running.target != target.name for running in backups.running()):
                 kind, due_ms = job
+                is_extra = job == (RUN, erased_ms + AFTER_ERASURE_MS)
+                arguments = _EXTRA_RUN if is_extra else _ARGUMENTS[kind]
                 await self._epoch.execute(
-                    BackupBegin(target.name, kind, self.coordinator(target.name), _ARGUMENTS[kind], due_ms)
+                    BackupBegin(target.name, kind, self.coordinator(target.name), arguments, due_ms)
                 )

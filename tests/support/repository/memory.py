@@ -129,6 +129,7 @@ def back_up(
     clock_ms: int = 0,
     index: int = 0,
     history: ClusterAncestry = FIRST_CLUSTER,
+    is_extra: bool = False,
 ) -> Snapshot:
     """Does what a run does. The state is the chunks' ids unless it is given."""
     repository.refresh()
@@ -145,6 +146,7 @@ def back_up(
         missing=missing,
         clock_ms=clock_ms,
         ancestors=history.ancestors,
+        is_extra=is_extra,
     )
 
 

@@ -219,6 +219,7 @@ def commit(
     bytes_per_s: int,
     clock_ms: int = 0,
     host: dict[str, str] | None = None,
+    is_extra: bool = False,
 ) -> dict[str, Any] | None:
     """Stores the state, and saves the snapshot. `missing` are the chunks that no member could supply.
 
@@ -239,7 +240,14 @@ def commit(
         made.draft.add_state(made.copy, made.block_ids, send_now=True)
     try:
         snapshot = made.draft.commit(
-            info, cluster_key, missing=missing, clock_ms=clock_ms, ancestors=made.ancestors, host=host, lost=lost
+            info,
+            cluster_key,
+            missing=missing,
+            clock_ms=clock_ms,
+            ancestors=made.ancestors,
+            host=host,
+            lost=lost,
+            is_extra=is_extra,
         )
     except ContentLacking as error:
         if isinstance(error, DamageFound):
