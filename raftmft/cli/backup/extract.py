@@ -70,7 +70,11 @@ STATE = "state.db"
 )
 @click.option("--versions", is_flag=True, help="Also write previous versions, below DIR/.versions.")
 @click.option("--trash", is_flag=True, help="Also write the trash, below DIR/.trash.")
-@click.option("--incomplete", is_flag=True, help="Accept a snapshot that lacks some content.")
+@click.option(
+    "--incomplete",
+    is_flag=True,
+    help="Accept a snapshot that lacks some content, or whose later erasures are unknown because of damage.",
+)
 @location_options
 @output_option
 def extract(
@@ -128,16 +132,15 @@ def extract(
             raise_in_place(scratch / STATE)
             cluster_key = cluster_key_of(repository, snapshot)
             omitted = omissions(repository, snapshot, scratch / STATE)
+        if omitted.unreadable and not incomplete:
+            raise click.ClickException(
+                f"the newer snapshot {omitted.unreadable[0]} cannot be read, so files that were erased or removed "
+                "before it could be extracted; to accept that, add --incomplete"
+            )
         leave_out(scratch / STATE, omitted.entries)
         left_out = omitted_paths(omitted, names, has_kept=versions or trash)
         for path in left_out:
             click.echo(f"left out: {path}: {EXCLUDED}", err=True)
-        if omitted.unreadable:
-            click.echo(
-                f"Warning: the newer snapshot {omitted.unreadable[0]} cannot be read, so files that were erased or "
-                "removed shortly before it may be extracted.",
-                err=True,
-            )
         report = _extract(
             place, repository.keys, cluster_key, scratch, names, Path(to), versions, trash, omitted, on_failure
         )

@@ -167,6 +167,7 @@ def flip(path: Path, offset: int) -> None:
     path.write_bytes(data)
 
 
+@pytest.mark.timings({"features.backup.schedule.AFTER_ERASURE_MS": 100})
 def test_no_restore_from_a_target_returns_erased_or_removed_files(hosts: Hosts, backup: Backup, tmp_path: Path) -> None:
     (folder := tmp_path / "target").mkdir()
     where = (str(folder), "--passphrase-file", str(backup.passphrase))
@@ -176,12 +177,17 @@ def test_no_restore_from_a_target_returns_erased_or_removed_files(hosts: Hosts, 
     add_user(hosts, old, "ann")
     for name in ("erased", "removed", "wanted"):
         put(old, name, name.encode())
-    hosts.json(old, "backup", "target", "add", "nas", *where)
+    hosts.json(old, "backup", "target", "add", "nas", *where, "--schedule", "0 0 29 2 *", "--keep-last", "1")
     first = hosts.json(old, "backup", "run", "nas")["result"]["snapshot"]
-    hosts.json(old, "file", "erase", "/ann/erased", "--reason", "request 17", "--yes")
     hosts.json(old, "file", "remove", "/ann/removed", "--yes")
     asyncio.run(delete(old, "wanted"))
-    hosts.json(old, "backup", "run", "nas")
+    hosts.json(old, "file", "erase", "/ann/erased", "--reason", "request 17", "--yes")
+
+    def states():
+        return [job["state"] for job in hosts.json(old, "backup", "jobs", "nas")["jobs"] if job["kind"] == "run"]
+
+    wait_for("the backup that follows the erasure", lambda: states() == ["done", "done"])
+    assert hosts.json(old, "backup", "prune", "nas")["result"]["removed"] == 0
 
     restore = ("file", "restore", "/ann", "--all", "--from", "nas")
     assert f"run raftmft {' '.join(restore)} --snapshot {first};" in refused(run(hosts, old, *restore))
@@ -203,6 +209,12 @@ def test_no_restore_from_a_target_returns_erased_or_removed_files(hosts: Hosts, 
     assert get(new, "wanted") == b"wanted"
     with pytest.raises(asyncssh.SFTPNoSuchFile):
         get(new, "erased")
+
+    flip(max(path for path in (folder / "snapshots").rglob("*") if path.is_file()), 60)
+    again = ("backup", "extract", *where, "--snapshot", first, "--to", str(tmp_path / "again"))
+    assert "add --incomplete" in refused(hosts.run(*again))
+    assert not (tmp_path / "again").exists()
+    assert hosts.run(*again, "--incomplete").returncode == 0
 
 
 def test_a_refused_restore_says_why_and_leaves_nothing(
