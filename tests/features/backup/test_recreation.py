@@ -418,6 +418,15 @@ async def test_a_user_is_recreated_without_its_files_only_on_request(w: Backed) 
     assert has_warning(await w.start("user acme", snapshot=empty), "no file would come back", command)
 
 
+async def test_the_files_of_an_earlier_user_of_the_same_name_are_not_recommended(w: Backed) -> None:
+    empty_the_home(w)
+    w.change("remove user acme")
+    w.change("add user acme")
+    w.back_up()
+    w.change("remove user acme")
+    assert (await w.start("user acme", dry_run=True))["files"] == 0
+
+
 @pytest.mark.parametrize("time_ms", [None, repositories.START_MS + 2 * repositories.HOUR_MS])
 async def test_a_snapshot_without_files_is_refused_with_the_last_one_that_has_some(w: Backed, time_ms: int) -> None:
     with_file, _ = empty_the_home(w)

@@ -5,10 +5,10 @@ The node calls `select` first. The other functions then use the state that it ha
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import time
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import astuple, dataclass
-from functools import partial
 from itertools import batched, islice
 from typing import Any
 
@@ -35,6 +35,8 @@ from raftmft.text.display import clipped, counted
 
 MAX_SEARCHED = 1000
 """The number of snapshots that are searched for a path. Only the changed blocks of each state are downloaded."""
+ADVICE_LIMIT_S = 60.0
+"""How long to search for another snapshot to recommend."""
 HANDOVER_BYTES = 4 << 20
 """The size of the chunks that are passed to the node at a time."""
 CHECKED_AT_ONCE = 100
@@ -86,9 +88,8 @@ def select(
         last_with_files = None
         if is_empty:
             loaded.trees.close()
-            load = partial(_load, task, ids=[], path=path, names=names, renames=renames)
-            last_with_files = _last_with_files(task, loaded.snapshot.id, load)
-            loaded = load(loaded.snapshot) or loaded
+            last_with_files = _last_with_files(task, loaded.snapshot.id, path, names, renames, loaded.lineage.origin)
+            loaded = _load(task, loaded.snapshot, [], path, names, renames) or loaded
     except NoSnapshot as error:
         return str(error)
     finally:
@@ -191,9 +192,8 @@ def _search(
     if snapshot or time_ms is not None or not ids:
         chosen = select_snapshot(repository, as_of_ms=time_ms, snapshot_id=snapshot or None, incomplete=True)
         if (loaded := _load(task, chosen, ids, path, names, renames)) is None:
-            load = partial(_load, task, ids=[], path=path, names=names, renames=renames)
             remedy = f"check the path, or choose another snapshot from raftmft backup list {target}"
-            if other := _last_with_files(task, chosen.id, load):
+            if other := _last_with_files(task, chosen.id, path, names, renames):
                 remedy = f"the last one with files there is of {iso(other[1])}, so give --snapshot {other[0]}"
             raise NoSnapshot(f"{clipped(path)} is not in snapshot {chosen.id} of {iso(chosen.info.time_ms)}; {remedy}")
         return loaded
@@ -227,19 +227,27 @@ def _has_files(task: Task, loaded: _Loaded) -> bool:
     return loaded.top.kind != DIRECTORY or any(task.ask("allows_any", page) for page in pages)
 
 
-def _last_with_files(task: Task, chosen: str, load: Callable[[Snapshot], _Loaded | None]) -> tuple[str, int] | None:
-    """Returns the id and time of the last snapshot with files at the path, preferably one before `chosen`."""
+def _last_with_files(
+    task: Task, chosen: str, path: str, names: Sequence[bytes], renames: Sequence[Rename], origin: int | None = None
+) -> tuple[str, int] | None:
+    """Returns the id and time of the last snapshot with files at the path, preferably one before `chosen`.
+
+    With `origin`, it ignores the files of another user or folder that had the same name.
+    """
+    deadline_s = time.monotonic() + ADVICE_LIMIT_S
     newest_first = [other for other in reversed(snapshot_ids(task.repository)) if other != chosen]
     for other in sorted(newest_first, key=lambda other: other > chosen)[:MAX_SEARCHED]:
+        if time.monotonic() > deadline_s:
+            break
         try:
             snapshot = read_snapshot(task.repository, other)
-            loaded = load(snapshot) if snapshot.info.files else None
+            loaded = _load(task, snapshot, [], path, names, renames) if snapshot.info.files else None
         except RaftmftError:
             task.repository.check_identity()  # Skip an unreadable snapshot, but not an unreachable target.
             continue
         if loaded is not None:
             with closing(loaded.trees):
-                if _has_files(task, loaded):
+                if origin in (None, loaded.lineage.origin) and _has_files(task, loaded):
                     return other, snapshot.info.time_ms
     return None
 
