@@ -65,11 +65,15 @@ def excluded_entries(state: StateTrees, record: Exclusions) -> Iterator[Excluded
                 yield ExcludedEntry(reason, tree.id, f"/{tree.label}{kept.path}", FILE, kept.version)
 
 
-def find_event_file(state: StateTrees, record: Exclusions, file: KeptFile) -> Exclusion:
-    """Returns whether one of `StateTrees.event_files` is excluded, and why."""
-    label, _, path = file.location[1:].partition("/")
-    tree = state.tree(label)
-    return record.find(_provenance(file, record_of(state).origin_of(tree.id) if tree else 0, f"/{path}"))
+def excluded_event_files(state: StateTrees, record: Exclusions) -> Iterator[tuple[KeptFile, Exclusion]]:
+    """Yields those of `StateTrees.event_files` that are excluded, each with the reason."""
+    own = record_of(state)
+    trees = {tree.label: tree.id for tree in state.trees()}
+    for file in state.event_files():
+        label, _, path = file.location[1:].partition("/")
+        origin = own.origin_of(trees[label]) if label in trees else 0
+        if reason := record.find(_provenance(file, origin, f"/{path}")):
+            yield file, reason
 
 
 def _provenance(file: KeptFile, origin: int, path: str) -> Provenance:
@@ -127,7 +131,7 @@ def omissions(repository: Repository, snapshot: Snapshot, state: Path) -> Omissi
     def by_record_in(path: Path) -> Omissions:
         with closing(StateTrees(state)) as saved, closing(StateTrees(path)) as newest:
             record = record_of(newest)
-            of_events = [file for file in saved.event_files() if find_event_file(saved, record, file)]
+            of_events = [file for file, _ in excluded_event_files(saved, record)]
             return Omissions(list(excluded_entries(saved, record)), of_events, unreadable)
 
     for name, newer in newer_snapshots(repository, snapshot):

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from raftmft.core.command import RELEASE_0_5, RELEASE_0_7, Command, Verdict, command
 
+ERASED_FILE = "erased"
+RECALLED_FILE = "recalled"
+UNFINISHED_FILE = "unfinished"
+
 
 @command(985, RELEASE_0_5)
 class FileRecall(Command):
@@ -59,6 +63,20 @@ class PathErase(Command):
     """
 
     path: str
+    version: int = 0
+    reason: str = ""
+    actor: str = ""
+
+
+@command(1322, RELEASE_0_7)
+class RemovalRepeat(Command):
+    """Repeats an erasure or a recall in a restored cluster. It takes all of its steps at once, because the journal is
+    written before any outcome is known. `what` is ERASED_FILE, RECALLED_FILE or UNFINISHED_FILE. Value: {}.
+    """
+
+    what: str
+    path: str
+    inode: int = 0
     version: int = 0
     reason: str = ""
     actor: str = ""

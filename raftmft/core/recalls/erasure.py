@@ -23,7 +23,7 @@ from raftmft.core.inspection.verdicts import Inspection
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.core.recalls.commands import FileErase, PathErase
+from raftmft.core.recalls.commands import ERASED_FILE, RECALLED_FILE, FileErase, FileRecall, PathErase, RemovalRepeat
 from raftmft.core.recalls.handlers import MAX_REASON_CHARS, Recalls
 from raftmft.core.recalls.queries import AT_ONCE, CHANGED, NAMELESS_UPLOADS, RecallLocation, RecallQueries
 from raftmft.core.retention.enforcement.gate import HELD, Protected
@@ -37,10 +37,11 @@ from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
 SESSION_ENDED = "an administrator has erased an open file"
+MAX_REPEATED_STEPS = 100_000
 
 
 class Erasures:
-    """Applies FileErase and PathErase."""
+    """Applies FileErase, PathErase and RemovalRepeat."""
 
     def __init__(
         self,
@@ -67,7 +68,25 @@ class Erasures:
         self._queries = RecallQueries(context.state, fs)
         self._exclusions = Exclusions(context.state, context.settings)
         self._messages = MessageStore(context)
-        self.handlers: Handlers = {FileErase: self._erase_file, PathErase: self._erase_path}
+        self.handlers: Handlers = {
+            FileErase: self._erase_file,
+            PathErase: self._erase_path,
+            RemovalRepeat: self._repeat,
+        }
+
+    def _repeat(self, command: RemovalRepeat) -> dict[str, Any]:
+        file = (command.path, command.inode, command.version)
+        by = (command.reason, command.actor)
+        for _ in range(MAX_REPEATED_STEPS):
+            if command.what == ERASED_FILE:
+                value = self._erase_file(FileErase(*file, *by))
+            elif command.what == RECALLED_FILE:
+                value = self._recalls.recall(FileRecall(*file, reason=command.reason, actor=command.actor))
+            else:  # The adopted record has the time of the erasure. A new row would also exclude later uploads.
+                value = self._erase_path(PathErase(command.path, 0, *by), excludes=False)
+            if not value.get("again"):
+                break
+        return {}
 
     def _erase_file(self, command: FileErase) -> dict[str, Any]:
         if not command.inode:
@@ -112,13 +131,14 @@ class Erasures:
             self._record(command, content, digest, ERASED_VERSION)
         return released
 
-    def _erase_path(self, command: PathErase) -> dict[str, Any]:
+    def _erase_path(self, command: PathErase, *, excludes: bool = True) -> dict[str, Any]:
         at = self._queries.locate_with_removed(self._trash, command.path)
         if self._gate.latest_hold(at.chain[-1]):
             raise Protected(Code.PERMISSION, HELD, at.text)
         released = self._release(command, 0, self._drop_unfinished(command, at) if at.parent else [])
         if not released["again"]:
-            self._exclusions.add_erased_path(at.tree, path_text(at.names))
+            if excludes:
+                self._exclusions.add_erased_path(at.tree, path_text(at.names))
             self._record(command)
         return released
 

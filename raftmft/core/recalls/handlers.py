@@ -84,7 +84,7 @@ class Recalls:
         self._exclusions = Exclusions(context.state, context.settings)
         self._rows = self._gate.policies.rows
         self._messages = MessageStore(context)
-        self.handlers: Handlers = {FileRecall: self._recall, DirectoryRecall: self._recall_directory}
+        self.handlers: Handlers = {FileRecall: self.recall, DirectoryRecall: self._recall_directory}
 
     def case_of(self, command: FileRecall) -> Case | None:
         """Returns the inspection that a move needs at its destination, if any. Raises Refuse."""
@@ -113,7 +113,8 @@ class Recalls:
             )
         raise Refuse(Code.CONFLICT, CHANGED)
 
-    def _recall(self, command: FileRecall) -> dict[str, Any]:
+    def recall(self, command: FileRecall) -> dict[str, Any]:
+        """Applies FileRecall."""
         source = self._queries.locate(command.path)
         target = None
         if not command.inode:

@@ -27,6 +27,10 @@ AT_ONCE = 200
 CHANGED = "it has changed since the preview; look at a new preview, and confirm that"
 NAMELESS_UPLOADS = "uploads WHERE NOT EXISTS (SELECT 1 FROM inodes i WHERE i.id = file AND nlink > 0)"
 """Selects the uploads to a new name, and those whose file has been removed."""
+UNFINISHED_NAMES = " UNION ".join(
+    f"SELECT parent, name FROM {rows}" for rows in (NAMELESS_UPLOADS, "partials", "resumable", "held", "tombstones")
+)
+"""Selects the names to which content is bound that no file has."""
 _OWN_EVENTS = "SELECT id, rule FROM events WHERE file_version = ?1 AND state != 'done' AND size"
 
 

@@ -11,6 +11,7 @@ from raftmft.core.command import RELEASE_0_6
 from raftmft.core.erasure.exclusions import EXCLUDED
 from raftmft.core.fs.namespace import DIRECTORY
 from raftmft.core.outcome import Code
+from raftmft.core.recalls.queries import AT_ONCE
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.core.retention.restore.past import PastTree
@@ -21,6 +22,7 @@ from raftmft.repository.excluded import excluded_entries
 from raftmft.repository.trees import StateTrees
 from raftmft.server.offline.comparison import erased_files
 from raftmft.wire.commands import decode_envelope, encode_envelope
+from tests.support.core import inspections
 from tests.support.core.machine_world import World, path
 
 pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
@@ -268,6 +270,40 @@ async def test_a_restored_cluster_repeats_the_erasures_and_recalls(site):
         "Erased again before any client can log in: /ann/doe/a, /ann/doe/deleted.",
         "Removed again before any client can log in: /ann/wrong.",
     ]
+
+
+async def restored_after(site, change):
+    """Returns a cluster that is restored from a snapshot before the change, with the record from after it."""
+    restored = site.world.copied(":memory:")
+    snapshot = site.snapshot()
+    await change()
+    for command in erased_files.compare(snapshot, site.snapshot()).commands:
+        restored.ok(command)
+    return restored
+
+
+async def test_a_restored_cluster_repeats_what_needs_several_steps(site, take):
+    site.world.rule(on=["download"])
+    site.put("a", 10)
+    for _ in range(AT_ONCE + 1):
+        site.world.read("a", site.world.ann)
+    restored = await restored_after(site, lambda: take("/ann/a"))
+    assert b"a" not in restored.names()
+
+
+async def test_a_restored_cluster_erases_what_was_still_unfinished_in_the_snapshot(site):
+    world = site.world
+    site.mkdir("doe")
+    interrupted = world.login()
+    for name, size in (("doe/partial", 11), ("other", 12)):
+        world.checkpoint(interrupted, world.begin(interrupted, name)["upload"], size)
+    site.do(c.SessionKill(interrupted))
+    inspections.rule(world, hold=True)
+    inspections.hold(world, "doe/pending")
+    world.now_ms += 1000
+    restored = await restored_after(site, lambda: world.erase("/ann/doe", recursive=True))
+    assert [content.size for _, content in restored.machine.browser.contents.manifests_since(0, 100)] == [12]
+    assert b"doe" not in restored.names()
 
 
 async def test_a_restored_cluster_names_the_erased_files_that_a_hold_protects_in_it(site):

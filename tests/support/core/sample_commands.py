@@ -241,6 +241,7 @@ FULL: dict[type[c.Command], c.Command] = {
             "root",
         ),
         c.FileErase("/ann/a", 7, 7, "request 17", "root"),
+        c.RemovalRepeat("erased", "/ann/a", 7, 7, "request 17", "root"),
         c.PathErase("/ann/a", 7, "request 17", "root"),
         c.FileRecall("/ann/a", 7, 7, "/bob/a", 2, False, "wrong partner", "root"),
         c.DirectoryRecall("/ann/d", 8, "/bob/d", 2, "wrong partner", "root"),

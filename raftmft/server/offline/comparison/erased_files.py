@@ -5,6 +5,7 @@ Unlike a revocation, this is not optional. Only a legal hold or write-once perio
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import batched
@@ -12,15 +13,17 @@ from pathlib import Path
 
 from raftmft.core import commands as c
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.erasure.exclusions import Exclusion
-from raftmft.core.recalls.queries import AT_ONCE
+from raftmft.core.erasure.exclusions import Exclusion, Exclusions
+from raftmft.core.names import path_text
+from raftmft.core.recalls.commands import ERASED_FILE, RECALLED_FILE, UNFINISHED_FILE
+from raftmft.core.recalls.queries import AT_ONCE, UNFINISHED_NAMES
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.retention.prediction import check_kept, predict_protection
 from raftmft.core.state import Refuse
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.saved_state import ACTOR, SavedState
-from raftmft.repository.excluded import ExcludedEntry, excluded_entries, find_event_file, record_of
+from raftmft.repository.excluded import ExcludedEntry, excluded_entries, excluded_event_files, record_of
 from raftmft.repository.trees import DIRECTORY, StateTrees
 
 REASON = "repeated after a restore of the cluster"
@@ -49,14 +52,16 @@ def compare(restored_path: Path, lost_path: Path) -> ErasedFiles:
             for entry in excluded_entries(restored, record)
             if entry.reason == Exclusion.ERASED or entry.inode or entry.version not in hidden
         ]
-        of_events = [
-            file for file in restored.event_files() if find_event_file(restored, record, file) == Exclusion.ERASED
-        ]
+        of_events = [file for file, reason in excluded_event_files(restored, record) if reason == Exclusion.ERASED]
+        unfinished = sorted(_erased_uploads(restored, saved, record))
         protected = _protected(saved, entries)
     result = ErasedFiles([c.ExclusionsAdopt(page) for page in batched(rows, AT_ONCE, strict=False)])
-    # Versions precede their files, and the entries of a directory precede it.
+    # Uploads come first. Versions precede their files, and the entries of a directory precede it.
+    result.commands += [c.RemovalRepeat(UNFINISHED_FILE, path, 0, 0, REASON, ACTOR) for path in unfinished]
     result.commands += [_command(entry) for entry in reversed(entries) if entry not in protected]
-    result.commands += [c.FileErase(file.location, 0, file.version, REASON, ACTOR) for file in of_events]
+    result.commands += [
+        c.RemovalRepeat(ERASED_FILE, file.location, 0, file.version, REASON, ACTOR) for file in of_events
+    ]
     for reason, (participle, verb) in _ACTIONS.items():
         files = [entry for entry in entries if entry.reason == reason and entry.kind != DIRECTORY]
         if paths := {entry.path for entry in files if entry not in protected}:
@@ -70,21 +75,38 @@ def compare(restored_path: Path, lost_path: Path) -> ErasedFiles:
 
 
 def _command(entry: ExcludedEntry) -> c.Command:
-    if entry.reason == Exclusion.ERASED:
-        return c.FileErase(entry.path, entry.inode, entry.version, REASON, ACTOR)
-    return c.FileRecall(entry.path, entry.inode, entry.version, reason=REASON, actor=ACTOR)
+    what = ERASED_FILE if entry.reason == Exclusion.ERASED else RECALLED_FILE
+    return c.RemovalRepeat(what, entry.path, entry.inode, entry.version, REASON, ACTOR)
+
+
+def _gate_of(saved: SavedState) -> RetentionGate:
+    return RetentionGate(saved.state, Policies(saved.state, saved.settings), AuditWriter(saved.state))
+
+
+def _erased_uploads(restored: StateTrees, saved: SavedState, record: Exclusions) -> Iterator[str]:
+    """Yields the erased paths to which the snapshot has an unfinished or uninspected upload."""
+    trees = {tree.id: tree for tree in restored.trees()}
+    gate = _gate_of(saved)
+    own = record_of(restored)
+    for number, parent, name in saved.rows(
+        f"SELECT uid, id, name FROM ({UNFINISHED_NAMES}) JOIN inodes ON id = parent"
+    ):
+        if (tree := trees.get(number)) and (directory := restored.lookup(tree, gate.path_of(parent))):
+            _, above = next(restored.identified(tree, directory, own.origin_of(tree.id)))
+            upload = c.Provenance(above.origin, path_text((*directory.path, name)), above.time_ms, above.inodes)
+            if record.find(upload) == Exclusion.ERASED:
+                yield f"/{tree.label}{upload.path}"
 
 
 def _protected(saved: SavedState, entries: list[ExcludedEntry]) -> set[ExcludedEntry]:
-    policies = Policies(saved.state, saved.settings)
-    gate = RetentionGate(saved.state, policies, AuditWriter(saved.state))
+    gate = _gate_of(saved)
     found = set()
     for entry in entries:
         try:
             if entry.inode:
                 predict_protection(gate, entry.tree, entry.inode, is_directory=entry.kind == DIRECTORY)
             else:
-                check_kept(policies, entry.version, saved.state.now_ms)
+                check_kept(gate.policies, entry.version, saved.state.now_ms)
         except Refuse:
             found.add(entry)
     return found
