@@ -4,6 +4,7 @@
 // same one were deleted *together* if no pause between them exceeds MAX_PAUSE_MS. They form one entry.
 
 import { api } from "../api.js";
+import { grouped } from "../grouping.js";
 import { isWithin, nameOf, parentOf, pathFrom, pathOfHref, segmentsOf, shownPath } from "../paths.js";
 import { size } from "../shared/format.js";
 import { counted } from "../shared/phrases.js";
@@ -13,19 +14,9 @@ const MAX_PAGES = 40;
 const MAX_PAUSE_MS = 60_000;
 const DAYS = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
 
-function grouped(files, keyOf) {
-  const groups = new Map();
-  for (const file of files) {
-    const key = keyOf(file);
-    if (!groups.has(key)) groups.set(key, []);
-    groups.get(key).push(file);
-  }
-  return [...groups];
-}
-
 /** Returns the last content of each deleted file with the number of its `versions`, newest first. */
-const filesOf = (items) => grouped(items, (item) => item.path)
-  .map(([, copies]) => ({ ...copies.find((copy) => !copy.is_version), versions: copies.length }))
+const filesOf = (items) => [...grouped(items, (item) => item.path).values()]
+  .map((copies) => ({ ...copies.find((copy) => !copy.is_version), versions: copies.length }))
   .filter((file) => file.id);
 
 /** Returns the entry of one file, or of the files below the folder `path`. They must be sorted, newest first. */
@@ -67,20 +58,25 @@ export function entriesAt(place, files) {
   const [from, to] = ["from", "to"].map((name) => Number(new URLSearchParams(query).get(name)));
   const inside = files.filter((file) => isWithin(parentOf(file.path), path) && from <= file.time && file.time <= to);
   const depth = segmentsOf(path).length + 1;
-  return grouped(inside, (file) => pathFrom(segmentsOf(file.path).slice(0, depth))).map((group) => entryOf(...group));
+  const groups = grouped(inside, (file) => pathFrom(segmentsOf(file.path).slice(0, depth)));
+  return [...groups].map((group) => entryOf(...group));
 }
 
 /** Returns `{files, entries, isComplete}`, and reports the same with `isLoading`. A partly loaded folder is omitted. */
 export async function loadTrash(report, signal) {
-  let [items, next] = [[], ""];
+  const items = [];
+  let next = "";
   for (let pages = 1; ; pages++) {
     const page = await api("GET", `/api/trash?limit=${PAGE_ITEMS}&after=${next}`);
     next = page.next;
     const reachedMs = next ? parseInt(next) : -Infinity; // a cursor begins with the server's time of deletion
-    items = items.concat(page.items.map((item) => ({ ...item, name: item.path, path: pathOfHref(item.href),
+    items.push(...page.items.map((item) => ({ ...item, name: item.path, path: pathOfHref(item.href),
       folder: pathOfHref(item.deleted_folder ?? item.href), time: Date.parse(item.deleted), reachedMs })));
+    // Grouping reads all items, so beyond MAX_PAGES it is repeated only when their number has doubled.
+    const isGroupingDue = pages <= MAX_PAGES || Number.isInteger(Math.log2(pages / MAX_PAGES));
+    if (next && !signal.aborted && !isGroupingDue) continue;
     const files = filesOf(items.sort((a, b) => b.time - a.time));
-    const all = grouped(files, (file) => file.folder).flatMap((group) => deletionsIn(...group));
+    const all = [...grouped(files, (file) => file.folder)].flatMap((group) => deletionsIn(...group));
     const mayGrow = (entry) =>
       next && entry.files[0].deleted_folder && entry.files.at(-1).reachedMs - reachedMs <= MAX_PAUSE_MS;
     const trash = { files, entries: all.filter((entry) => !mayGrow(entry)), isComplete: !next };

@@ -6,6 +6,7 @@
 
 import { api, unlessGone } from "../api.js";
 import { fileUrl, loadFolder } from "../files/listing.js";
+import { grouped } from "../grouping.js";
 import {
   encodedPath, isWithin, lastSegment, parentOf, pathOfHref, segmentsOf, shownPath, withSuffix,
 } from "../paths.js";
@@ -28,13 +29,6 @@ const drafts = new Map();
 export const topOf = (path) => `/${segmentsOf(path)[0]}`;
 export const discardDraft = (id) => api("DELETE", `/api/drafts/${id}`).catch(unlessGone);
 export const isBeingSent = (id) => [...drafts.values()].some((draft) => draft.id === id && draft.stage);
-
-/** Returns a Map from each key to its items. Map.groupBy is too new for some supported browsers. */
-export function grouped(items, keyOf) {
-  const groups = new Map(items.map((item) => [keyOf(item), []]));
-  for (const item of items) groups.get(keyOf(item)).push(item);
-  return groups;
-}
 
 const likenessOf = (files) => files.map(({ file, origin }) => [origin, file?.size, file?.lastModified]).sort().join();
 

@@ -3,6 +3,7 @@
 import { api } from "../api.js";
 import { valuesOf } from "../fields.js";
 import { ChooseFolderDialog } from "../files/dialogs.js";
+import { grouped } from "../grouping.js";
 import { shownPath } from "../paths.js";
 import { size } from "../shared/format.js";
 import { counted } from "../shared/phrases.js";
@@ -12,7 +13,7 @@ import { UploadButtons, useDrop, useUploadsIn } from "../uploads/area.js";
 import { UploadList } from "../uploads/panel.js";
 import { errorNotice, icon, iconButton, loading, text } from "../widgets.js";
 import { Created } from "./dialog.js";
-import { grouped, topOf, useDraft } from "./draft.js";
+import { topOf, useDraft } from "./draft.js";
 import { defaultPeriod, linkBody, LinkFields, obstacleOf, periods, useSubmitLabel } from "./form.js";
 import { readersNotice, useReaders } from "./readers.js";
 
