@@ -39,11 +39,10 @@ def check_kept(policies: Policies, version: int, now_ms: int) -> None:
     if (policy := policies.get(tree)) is None:
         return
     if policy.holds and is_held:
-        raise Protected(
-            Code.CONFLICT,
-            f"{policy.path} has a legal hold, so its versions and trash stay; see raftmft hold list",
-            policy.path + path,
-        )
+        cause = f"{policy.path} has a legal hold, so its versions and trash stay"
+        if policies.is_level_16:
+            cause = f"a legal hold in {policy.path} covers this entry or its file"
+        raise Protected(Code.CONFLICT, f"{cause}; see raftmft hold list", policy.path + path)
     if policy.write_once_s and now_ms - kept_ms < 1000 * policy.write_once_s:
         raise Protected(
             Code.CONFLICT,

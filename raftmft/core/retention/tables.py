@@ -14,8 +14,10 @@ SYNTHETIC_VERSION = f"(version < 0 OR version >= {FIRST_SYNTHETIC_VERSION})"
 """An SQL condition that is true if the `version` of a row in `kept` is not a Raft index."""
 
 IS_HELD = """EXISTS (SELECT 1 FROM holds h CROSS JOIN policies p USING (tree) WHERE h.tree = kept.tree
-    AND (h.inode = kept.inode OR instr(p.path || kept.path || '/', h.path || '/') = 1))"""
-"""An SQL condition that is true if a row in `kept` is of a held file, or at or below a held path. Requires level 16."""
+    AND (instr(p.path || kept.path || '/', h.path || '/') = 1 OR h.inode IN (
+        WITH RECURSIVE up(id) AS (SELECT kept.inode UNION SELECT parent FROM up JOIN dentries ON inode = up.id)
+        SELECT id FROM up)))"""
+"""An SQL condition that is true if a row in `kept`, or its file, is at or below a held path. Requires level 16."""
 
 _LEVEL_5 = (
     "CREATE TABLE retention (clock_ms INTEGER NOT NULL, stamp_ms INTEGER NOT NULL, directories INTEGER NOT NULL)",
