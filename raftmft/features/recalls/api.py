@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from typing import Any
 
 import trio
 
+from raftmft.core.erasure.marker import ERASED_WITHIN_S
 from raftmft.core.fs.namespace import FILE
 from raftmft.core.outcome import Code
 from raftmft.core.recalls.handlers import MAX_REASON_CHARS
@@ -129,8 +130,9 @@ class RecallsApi:
         # The state is read first, so a download that ends meanwhile appears twice instead of not at all.
         return await self._with_exposure(*await self._read(examine))
 
-    async def _with_exposure(self, plan: RecallPlan, impact: Impact) -> Any:
+    async def _with_exposure(self, plan: RecallPlan, impact: Impact, named_copies: Collection[str] = ()) -> Any:
         exposure = await self._exposure([item for item in plan.items if item.kind == FILE or item.version])
+        exposure.copies.difference_update(named_copies)
         exposure.add_to(impact)
         return {**impact.document(), **exposure.document(), "fingerprint": plan.fingerprint}
 
@@ -144,15 +146,16 @@ class RecallsApi:
         return await Execution(self._machine, self._node.epoch, self._node.inspector, plan, reason, call.actor).run()
 
     async def _preview_erasure(self, call: Call) -> Any:
-        def examine(view: ConfigView) -> tuple[RecallPlan, Impact]:
+        def examine(view: ConfigView) -> tuple[RecallPlan, Impact, list[str]]:
             plan = make_plan(view, RecallRequest(**call.query, erases=True))
-            return plan, ErasureEffects(view, plan, now_ms()).impact()
+            effects = ErasureEffects(view, plan, now_ms())
+            return plan, effects.impact(), [] if plan.refusal else effects.copies
 
-        plan, impact = await self._read(examine)
+        plan, impact, copies = await self._read(examine)
         if not plan.refusal:
             impact.review = review_of(plan).document()
             impact.warnings += await in_backups(self._machine, self._list_snapshots, plan, now_ms())
-        return await self._with_exposure(plan, impact)
+        return await self._with_exposure(plan, impact, copies)
 
     async def _erase(self, call: Call) -> Any:
         fields = dict(call.body)
@@ -180,6 +183,7 @@ class RecallsApi:
             outcome = f"Nothing was found at {plan.source.text}. Restores from backups now leave out that path."
         if members:
             outcome += f" These members have yet to confirm that it has left their disks: {', '.join(members)}."
+            outcome += f" raftmft status names those that take more than {ERASED_WITHIN_S // 60} minutes."
         return {**result, "unconfirmed": members, "outcome": outcome}
 
     async def _progress(self, call: Call) -> Any:

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.names import bytes_of, path_text, text_of
-from raftmft.core.recalls.queries import NAMELESS_UPLOADS, RecallLocation
+from raftmft.core.recalls.queries import UNFINISHED_NAMES, RecallLocation
 from raftmft.core.retention.prediction import check_kept
 from raftmft.core.rules.registry import origin_of
 from raftmft.core.state import Refuse
@@ -27,12 +28,15 @@ _EARLIER = f"""WITH RECURSIVE same(inode, until_ms) AS (
             WHERE {_IS_GONE.format("n")})
     SELECT version FROM same CROSS JOIN kept USING (inode) WHERE inode > 0 AND time_ms <= until_ms"""
 """What the files had until they left the path. `past_names` has those of a directory from before it was renamed."""
-_UNFINISHED = (
-    f"SELECT parent, name FROM {NAMELESS_UPLOADS}",
-    *(f"SELECT parent, name FROM {table}" for table in ("partials", "resumable", "held", "tombstones")),
-)
 _EVENT_FILES = """SELECT file_version, facts FROM events WHERE state IN ('waiting', 'failed') AND file != 0
     UNION ALL SELECT file_version, facts FROM event_files WHERE step = 0"""
+
+
+class Remains(NamedTuple):
+    """`spared` is protected trash under earlier names, which is not erased."""
+
+    items: list[Item]
+    spared: list[Item]
 
 
 def kept_items(view: ConfigView, versions: list[int]) -> list[Item]:
@@ -45,7 +49,7 @@ def kept_items(view: ConfigView, versions: list[int]) -> list[Item]:
     return [Item(path, "", FILE, 0, version, size, digest) for path, version, size, digest in rows]
 
 
-def remains(view: ConfigView, source: RecallLocation, entries: list[Item]) -> list[Item]:
+def remains(view: ConfigView, source: RecallLocation, entries: list[Item]) -> Remains:
     """Returns all that is left of a path besides its current `entries`."""
     inodes = json.dumps([item.inode for item in entries])
     own = [
@@ -60,28 +64,29 @@ def remains(view: ConfigView, source: RecallLocation, entries: list[Item]) -> li
         )
     ]
     earlier = {version for (version,) in view.rows(_EARLIER, inodes, json.dumps(own), source.tree)} - set(own)
+    spared = {version for version in earlier if _is_protected(view, version)}
     # The earlier trash goes first, because after an interruption it could be found only through the rest.
-    kept = [item for item in kept_items(view, list(earlier)) if _may_go(view, item)] + kept_items(view, own)
+    kept = kept_items(view, list(earlier - spared)) + kept_items(view, own)
     known = {item.version for item in (*entries, *kept)}
     unfinished = [Item(path, "", UNFINISHED) for path in _unfinished(view, source, entries)]
     used = {(path, version) for path, version in _used(view) if version not in known and source.contains(path)}
-    return unfinished + [Item(path, "", PATH, version=version) for path, version in sorted(used)] + kept
+    in_use = [Item(path, "", PATH, version=version) for path, version in sorted(used)]
+    return Remains(unfinished + in_use + kept, kept_items(view, list(spared)))
 
 
-def _may_go(view: ConfigView, item: Item) -> bool:
-    """Protected trash of another path does not refuse the erasure. It stays, like a copy."""
+def _is_protected(view: ConfigView, version: int) -> bool:
     try:
-        check_kept(view.policies, item.version, view.context.state.now_ms)
+        check_kept(view.policies, version, view.context.state.now_ms)
     except Refuse:
-        return False
-    return True
+        return True
+    return False
 
 
 def _unfinished(view: ConfigView, source: RecallLocation, entries: list[Item]) -> Iterator[str]:
     directories = {item.inode: item.path for item in entries if item.kind == DIRECTORY}
     if source.parent:
         directories[source.parent] = source.text.rpartition("/")[0]
-    for parent, name in view.db.execute(" UNION ".join(_UNFINISHED)):
+    for parent, name in view.db.execute(UNFINISHED_NAMES):
         if parent in directories and source.contains(path := f"{directories[parent]}/{text_of(name)}"):
             yield path
 

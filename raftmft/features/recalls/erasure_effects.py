@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from functools import cached_property
 
 from raftmft.core.as2.messages import MessageStore
 from raftmft.core.erasure.marker import ERASED_WITHIN_S
@@ -25,6 +26,9 @@ _COPIES = (
     f"SELECT {{key}} FROM {{table}} WHERE (size {_IN} AND (hex(ids) {_IN} OR digest {_IN}) OR version {_IN}) AND "
     f"{{key}} NOT {_IN} LIMIT {MAX_COPIES + 1}"
 )
+_QUARANTINES = """SELECT f.name FROM rules JOIN rule_specs USING (version)
+    JOIN folders f ON f.name = json_extract(spec, '$.quarantine')
+    WHERE EXISTS (SELECT 1 FROM dentries WHERE parent = f.id)"""
 
 
 def review_of(plan: RecallPlan) -> Review:
@@ -64,7 +68,7 @@ class ErasureEffects(Effects):
             if removed.tree != plan.source.tree:
                 impact.warnings.append(f"The trash of {removed.path}, which had the same name, is not erased.")
         self._add_events(impact)
-        impact.warnings += [*self._sessions(), *self._remaining(), *self._copies()]
+        impact.warnings += [*plan.warnings, *self._sessions(), *self._remaining(), *self._elsewhere()]
         impact.lines += [
             f"The content leaves the disks within {ERASED_WITHIN_S // 60} minutes; a stopped member must return first.",
             "Names, sizes and checksums remain in the audit log.",
@@ -88,16 +92,15 @@ class ErasureEffects(Effects):
                 f"Takes files out of the waiting batch in {events_text(waiting)}, which may then be incomplete."
             )
 
-    def _copies(self) -> Iterator[str]:
-        """Reads all files of the cluster, because no index has their content."""
+    @cached_property
+    def copies(self) -> list[str]:
+        """The other files with the same content. All files of the cluster are read, because no index has it."""
         view = self._view
         files = [file for file in self._files if file.size]
-        query = "SELECT ids FROM inodes WHERE id = ? UNION SELECT ids FROM kept WHERE version = ?"
-        contents = {(ids, file.digest) for file in files for (ids,) in view.rows(query, file.inode, file.version)}
         wanted = (
             [file.size for file in files],
-            [ids.hex().upper() for ids, _ in contents],
-            [digest for _, digest in contents if digest],
+            [ids.hex().upper() for ids, _ in self._contents],
+            [digest for _, digest in self._contents if digest],
             [item.version for item in self._plan.of_kind(PATH) if item.version],
         )
 
@@ -106,18 +109,35 @@ class ErasureEffects(Effects):
             return [number for (number,) in rows]
 
         namespace = view.fs.namespace
-        copies = [
-            view.policies.path_of(namespace.tree_of(file)) + path_text(names)
-            for file in others("inodes", "id", [file.inode for file in files])
-            if (names := namespace.gate.path_of(file))
-        ]
+        copies = []
+        for file in others("inodes", "id", [file.inode for file in files]):
+            if names := namespace.gate.path_of(file):
+                copies.append(view.policies.path_of(namespace.tree_of(file)) + path_text(names))
+            elif view.rows("SELECT 1 FROM held WHERE id = ?", file):
+                copies.append(f"pending file {file} (raftmft inspection drop {file})")
         kept = others("kept", "version", [file.version for file in files if not file.inode])
-        copies += [f"{item.path} (version {item.version})" for item in kept_items(view, kept)]
-        if copies:
+        return copies + [f"{item.path} (version {item.version})" for item in kept_items(view, kept)]
+
+    @cached_property
+    def _contents(self) -> set[tuple[bytes, str]]:
+        """The chunk IDs and the digest of each content that is erased."""
+        query = "SELECT ids FROM inodes WHERE id = ? UNION SELECT ids FROM kept WHERE version = ?"
+        return {
+            (ids, file.digest)
+            for file in self._files
+            if file.size
+            for (ids,) in self._view.rows(query, file.inode, file.version)
+        }
+
+    def _elsewhere(self) -> Iterator[str]:
+        view = self._view
+        if copies := self.copies:
             named = ", ".join(copies[:MAX_COPIES]) + (" and more" if len(copies) > MAX_COPIES else "")
             yield f"These copies keep the content on disk until you erase them too: {named}."
+        if quarantines := {f"/:{name}" for (name,) in view.rows(_QUARANTINES)} - {self._plan.source.tree_name}:
+            yield f"Uploads to this path that an inspection has refused may be in {some_of(quarantines)}."
         evidence = MessageStore(view.context)
-        if messages := {str(one) for ids, digest in contents for one in evidence.carrying(ids, digest)}:
+        if messages := {str(one) for ids, digest in self._contents for one in evidence.carrying(ids, digest)}:
             yield (
                 f"The evidence of AS2 messages ({some_of(messages)}) keeps the content on disk until it expires, but "
                 "exports no longer include it."

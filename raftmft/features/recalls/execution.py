@@ -96,7 +96,7 @@ class Execution:
             "bytes": sum(file.size for file in files),
             "sessions": len(self._sessions),
             "events": len(self._events),
-            "warnings": self._warnings,
+            "warnings": self._warnings + plan.warnings,
         }
 
     async def _hold_copies(self, files: list[Item]) -> None:
@@ -119,7 +119,7 @@ class Execution:
         if rejection is None:
             self._done.add(item)
         else:
-            self._refusals.append(explained(item.path, rejection))
+            self._refusals.append(explained(item.path, rejection, erases=self._plan.request.erases))
 
     def _command(self, item: Item) -> Command:
         request = self._plan.request

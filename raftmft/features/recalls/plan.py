@@ -15,8 +15,9 @@ from raftmft.core.recalls.queries import RecallLocation, RecallQueries
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
 from raftmft.core.retention.prediction import check_kept, predict_protection
 from raftmft.core.state import Refuse
-from raftmft.features.recalls.erasure import kept_items, remains
+from raftmft.features.recalls.erasure import Remains, kept_items, remains
 from raftmft.features.recalls.items import PATH, UNFINISHED, Item
+from raftmft.node.config.impact import some_of
 from raftmft.node.config.view import ConfigView
 from raftmft.text.display import clipped
 
@@ -43,6 +44,7 @@ class RecallPlan:
     source: RecallLocation
     target: RecallLocation | None
     items: list[Item] = field(default_factory=list)
+    spared: list[Item] = field(default_factory=list)
     refusal: Rejection | None = None
     protected: Item | None = None
     fingerprint: str = ""
@@ -52,6 +54,12 @@ class RecallPlan:
     def is_only_in_backups(self) -> bool:
         """Whether the cluster has nothing left at the path of an erasure."""
         return len(self.items) == 1 and self.items[0].kind == PATH
+
+    @property
+    def warnings(self) -> list[str]:
+        """Names the protected trash under earlier names, which an erasure leaves."""
+        names = {f"{item.path} (version {item.version})" for item in self.spared}
+        return [f"A legal hold or write-once period keeps this earlier content: {some_of(names)}."] if names else []
 
     def of_kind(self, kind: int) -> list[Item]:
         """Returns the files, the directories or the symbolic links."""
@@ -73,7 +81,7 @@ def make_plan(view: ConfigView, request: RecallRequest) -> RecallPlan:
         if request.erases:
             plan.items = kept_items(view, [request.version])
     elif request.erases:
-        plan = RecallPlan(request, source, None, _to_erase(view, queries, source, request.recursive))
+        plan = RecallPlan(request, source, None, *_to_erase(view, queries, source, request.recursive))
     else:
         _check_source(view, queries, source, request.recursive)
         target = None if request.to is None else _destination(queries, source, request.to)
@@ -86,10 +94,11 @@ def make_plan(view: ConfigView, request: RecallRequest) -> RecallPlan:
     return plan
 
 
-def _to_erase(view: ConfigView, queries: RecallQueries, source: RecallLocation, recursive: bool) -> list[Item]:
+def _to_erase(view: ConfigView, queries: RecallQueries, source: RecallLocation, recursive: bool) -> Remains:
     shown = clipped(source.text)
     entries = _walk(view, source, "") if source.inode else []
-    items = remains(view, source, entries) + entries
+    items, spared = remains(view, source, entries)
+    items += entries
     if not items:
         queries.check_not_mounted(source)
         # Snapshots outlast the trash, and the erasure keeps restores from returning what they have.
@@ -97,7 +106,7 @@ def _to_erase(view: ConfigView, queries: RecallQueries, source: RecallLocation, 
             raise Refuse(Code.NOT_FOUND, f"there is no {shown}, not even in the trash; see raftmft file list")
     if not recursive and (source.kind == DIRECTORY or any(item.path.startswith(f"{source.text}/") for item in items)):
         raise Refuse(Code.IS_A_DIRECTORY, f"{shown} is or was a directory; add --recursive to erase everything in it")
-    return [Item(source.text, "", PATH), *items]
+    return Remains([Item(source.text, "", PATH), *items], spared)
 
 
 def _check_source(view: ConfigView, queries: RecallQueries, source: RecallLocation, recursive: bool) -> None:
@@ -189,12 +198,14 @@ def _predict(view: ConfigView, queries: RecallQueries, plan: RecallPlan) -> None
                 quota = Admission(view.context.state, namespace).quota(target.tree)
                 check_space(Space(quota, sum(file.size for file in files), len(files)))
     except Refuse as refusal:
-        plan.refusal = explained(subject, refusal.rejection)
+        plan.refusal = explained(subject, refusal.rejection, erases=erases)
 
 
-def explained(path: str, rejection: Rejection) -> Rejection:
+def explained(path: str, rejection: Rejection, *, erases: bool) -> Rejection:
     """Adds the path to a refusal. Those of retention are worded for users, and get the administrator's next step."""
     instead = "; to keep a partner from it meanwhile, disable the user or revoke the grant"
+    if erases:
+        instead = "; erase it once that has ended"
     text = {
         HELD: f"it is under a legal hold (see raftmft hold list){instead}",
         WRITTEN: f"it is in its write-once period (see raftmft retention list){instead}",

@@ -205,6 +205,16 @@ async def test_copies_stay_and_the_preview_names_them_and_the_deliveries(site):
     assert (site.names("f"), site.names("g"), site.kept("/ann", trash=True)) == ([b"d", b"link"], [b"same"], [10])
 
 
+async def test_the_preview_names_pending_copies_and_a_quarantine_with_files(site):
+    site.send("f/a", 20)
+    inspections.rule(site, hold=True, quarantine="g")
+    pending = inspections.hold(site, "copy")
+    assert f"too: pending file {pending} (" in await preview_text(site, "/:f/a")
+    assert "may be in /:g" not in await preview_text(site, "/:f/a")
+    site.ok(c.Mkdir(site.ann, path("g/refused")))
+    assert "may be in /:g" in await preview_text(site, "/:f/a")
+
+
 async def test_erasing_the_former_path_of_a_moved_file_leaves_that_file_and_its_versions(site):
     site.policy(versions=2)
     site.send("a", 11)
@@ -278,6 +288,27 @@ async def test_a_hold_in_an_earlier_tree_keeps_only_the_trash_there(site):
     assert "erase them too: /:f/a (version" in await preview_text(site, "/:g/a")
     await site.erase("/:g/a")
     assert (site.names("g"), site.kept("/:f/a")) == ([], [10])
+
+
+async def test_held_content_under_an_earlier_name_is_named_in_the_preview_and_the_result(site):
+    for size in (11, 12):
+        site.send("f/d/a", size)
+    site.ok(site.rename("f/d/a", "f/a"))
+    site.ok(c.HoldAdd("case", "/:f/d"))
+    assert "keeps this earlier content: /:f/d/a (version" in await preview_text(site, "/:f/a")
+    (warning,) = (await site.erase("/:f/a"))["warnings"]
+    assert "/:f/d/a" in warning
+    assert referenced(site) == [11]
+
+
+async def test_a_hold_on_a_directory_covers_the_trash_of_its_files_under_earlier_names(site):
+    for size in (11, 12):
+        site.send("f/draft", size)
+    site.ok(site.rename("f/draft", "f/d/final"))
+    site.ok(c.HoldAdd("case", "/:f/d"))
+    with pytest.raises(Rejected, match="legal hold"):
+        await site.erase("/:f/draft")
+    assert referenced(site) == [11, 12]
 
 
 async def test_the_node_requires_a_confirmation_of_exactly_what_is_erased(site):
