@@ -90,6 +90,8 @@ def _tree_removal(view: ConfigView, tree: int, stored: Amount) -> Impact:
     else:
         impact.lose("files", files, "Moves to the trash:" if policy.trash_ms else "Deletes")
         impact.lines += _trash_lines(policy, address_of(policy), files if policy.trash_ms else Amount(0))
+        if policy.trash_ms and files.number:
+            impact.lines.append("Empty directories and symbolic links are not kept.")
     impact.lose("held_files", held)
     if policy is not None and policy.holds:
         impact.refusal = f"{policy.path} has a legal hold; see raftmft hold list"
