@@ -126,8 +126,7 @@ class Erasures:
         for tree, _, digest, *manifest in () if released["again"] else rows:
             content = Manifest(*manifest)
             self._exclusions.add_kept(command.version, is_erased=True)
-            self._rows("DELETE FROM kept WHERE version = ?", command.version)
-            policies.count_kept(tree, -1, -content.size)
+            policies.delete_kept(tree, command.version, content.size)
             self._record(command, content, digest, ERASED_VERSION)
         return released
 

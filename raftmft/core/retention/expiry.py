@@ -101,8 +101,7 @@ class Expiry:
             raise Refuse(Code.NOT_FOUND, no_version(version))
         _, path, digest = rows[0]
         check_kept(self._policies, version, self._state.now_ms)
-        self._rows("DELETE FROM kept WHERE version = ?", version)
-        self._policies.count_kept(policy.tree, -1, -content.size)
+        self._policies.delete_kept(policy.tree, version, content.size)
         self._audit.record(
             "retention",
             user=clipped(command.actor) or None,

@@ -167,8 +167,7 @@ class RetentionGate:
         """Undoes the `replacing` of the Raft index `at`, before the file gets that version back, with its age."""
         self.history.changing(file)
         for tree, size in self._rows("SELECT tree, size FROM kept WHERE version = ? AND at = ?", version, at):
-            self._rows("DELETE FROM kept WHERE version = ?", version)
-            self.policies.count_kept(tree, -1, -size)
+            self.policies.delete_kept(tree, version, size)
         if since_ms is not None:
             self._rows(
                 "UPDATE ages SET since_ms = ?1, turn_ms = ?1, author = ?2 WHERE file = ?3", since_ms, author, file
@@ -337,8 +336,7 @@ class RetentionGate:
     def purge(self, policy: TreePolicy, version: int, *, is_early: bool) -> None:
         """Deletes one entry of the trash, and audits that."""
         ((path, size, digest),) = self._rows("SELECT path, size, digest FROM kept WHERE version = ?", version)
-        self._rows("DELETE FROM kept WHERE version = ?", version)
-        self.policies.count_kept(policy.tree, -1, -size)
+        self.policies.delete_kept(policy.tree, version, size)
         outcome = f"{PURGED_VERSION}{version}, for room" if is_early else f"{PURGED_VERSION}{version}"
         self._audit.record("retention", path=policy.path + path, size=size, digest=digest, outcome=outcome)
 

@@ -300,6 +300,11 @@ class Policies:
             tree,
         )
 
+    def delete_kept(self, tree: int, version: int, size: int) -> None:
+        """Deletes a version or an entry of the trash, and takes it out of the tree's totals."""
+        self.rows("DELETE FROM kept WHERE version = ?", version)
+        self.count_kept(tree, -1, -size)
+
     def clock_ms(self) -> int:
         """Advances the retention clock to the entry that is being applied, and returns its time."""
         ((clock, before),) = self.rows("SELECT clock_ms, stamp_ms FROM retention")
