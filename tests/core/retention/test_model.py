@@ -30,6 +30,7 @@ class File:
     size: int
     born: int
     version: int
+    identity: int = 0
     versions: list = field(default_factory=list)
 
 
@@ -41,6 +42,7 @@ class Kept:
     gone: int
     version: int
     kept_since: int
+    identity: int
     is_surplus: bool = False
 
 
@@ -64,10 +66,14 @@ class Model:
     def covers(self, name):
         return self.is_held and name.startswith("d/")
 
+    def holds(self, kept):
+        current_names = [name for name, file in self.files.items() if file.identity == kept.identity]
+        return any(map(self.covers, (kept.name, *current_names)))
+
     def displace(self, name):
         self.order += 1
         file = self.files.pop(name)
-        content = Kept(self.order, file.size, name, self.now, file.version, self.now)
+        content = Kept(self.order, file.size, name, self.now, file.version, self.now, file.identity)
         return file.versions + ([content] if self.stay else [])
 
     def remove(self, name):
@@ -90,7 +96,7 @@ class Model:
         if not self.is_default:
             return
         for one in sorted(self.trash, key=lambda one: (not one.is_surplus, one.gone, one.version)):
-            if wanted_bytes > 0 and not self.covers(one.name):
+            if wanted_bytes > 0 and not self.holds(one):
                 wanted_bytes -= one.size
                 self.trash.remove(one)
 
@@ -123,7 +129,9 @@ def play(w, model, dice, size):
     if verb == "put" and does(c.BeginUpload(w.ann, path(f"f/{name}"), truncate=True), is_free):
         w.publish(w.ann, w.index, size)
         w.ok(c.FinishBlocks(w.ann, path(f"f/{name}")))  # until then, its sender may rename it
-        model.place(name, File(size, model.now, w.index, model.displace(name) if is_there else []), not is_there)
+        identity = model.files[name].identity if is_there else w.index
+        versions = model.displace(name) if is_there else []
+        model.place(name, File(size, model.now, w.index, identity, versions), not is_there)
         if is_there:
             model.notice_burst(name)
     elif verb == "remove" and does(c.Remove(w.ann, path(f"f/{name}")), is_there and is_free):
@@ -137,7 +145,7 @@ def play(w, model, dice, size):
         latest = max(model.kept(name))
         latest.gone = model.now
         model.remove(name)
-        model.place(name, File(latest.size, model.now, w.index))
+        model.place(name, File(latest.size, model.now, w.index, w.index))
     elif verb == "hold":
         w.release("h") if model.is_held else w.ok(r.HoldAdd("h", "/:f/d"))
         model.is_held ^= True
@@ -155,7 +163,7 @@ def erase(w, model, name, does):
     """Takes the steps of `file erase`, up to the first that a hold or the write-once period refuses."""
     rows = w.machine.retention.trash_store.kept(f"/:f/{name}", trash=False, after=0, limit=1000)
     for row, kept in zip(rows, sorted(model.kept(name), key=lambda one: one.version), strict=True):
-        is_free = not model.covers(kept.name) and model.now - kept.kept_since >= model.lock
+        is_free = not model.holds(kept) and model.now - kept.kept_since >= model.lock
         if not does(c.FileErase(row["path"], 0, row["version"]), is_free):
             return
         model.forget(kept)
