@@ -143,6 +143,11 @@ class DiskMonitor:
         """The space left for content, including that of trash that can give way."""
         return max(0, self.now.room + min(self.purgeable_bytes, self.now.size - self.now.free))
 
+    @property
+    def reclaimable_bytes(self) -> int:
+        """The space of deleted chunks that the store has yet to free."""
+        return self._usage().reclaimable
+
     async def make_room(self, size: int) -> int:
         """Waits until `size` bytes are really free, if the trash can provide them. Returns how many are."""
         self.awaited_bytes.append(size)

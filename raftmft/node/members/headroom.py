@@ -70,6 +70,7 @@ class Headroom:
         self._sweeper = sweeper
         self._reclaimer = reclaimer
         self._has_unswept_purges = False
+        self._purged_s = -math.inf
         self._measured_index = 0
         self._measured_s = -math.inf
         self._measuring_s = 0.0
@@ -102,7 +103,8 @@ class Headroom:
                 self._failing_since_s = min(self._failing_since_s, trio.current_time())
                 raise
         self._failing_since_s = math.inf
-        space.purgeable_bytes = usable_bytes
+        purged_bytes = max(0, space.purgeable_bytes - usable_bytes)
+        space.purgeable_bytes = usable_bytes + min(purged_bytes, self._leaving_bytes())
 
     def _is_due(self) -> bool:
         elapsed_s = trio.current_time() - self._measured_s
@@ -112,6 +114,12 @@ class Headroom:
             is_outdated = self._machine.applied != self._measured_index
             is_rested = is_outdated and elapsed_s > max(MEASURE_EVERY_S, REST_FACTOR * self._measuring_s)
         return (is_rested or self._has_unswept_purges) and self._machine.retention.policies.is_level_16
+
+    def _leaving_bytes(self) -> int:
+        """Returns the garbage that a recent purge may have left on this disk, because it was still in use."""
+        if not self._is_short() or trio.current_time() - self._purged_s > PATIENCE_S:
+            return 0
+        return self._sweeper.queued_chunks * CHUNK_SIZE + self._space.reclaimable_bytes
 
     def _is_short(self) -> bool:
         return self._lacking_bytes(LEAST_PERCENT) > 0
@@ -169,3 +177,4 @@ class Headroom:
 
     def _notice_purge(self, *_: object) -> None:
         self._has_unswept_purges = True
+        self._purged_s = trio.current_time()

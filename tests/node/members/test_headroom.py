@@ -138,6 +138,17 @@ async def test_no_more_gives_way_while_a_backup_protects_what_was_purged(member)
     assert member.trash_files == TRASH_FILES - 2
 
 
+async def test_purged_trash_that_the_sweep_has_spared_counts_as_free_space_for_a_while(member, autojump_clock):
+    await member.settle(50)
+    member.loads |= dict.fromkeys(("n2", "n3"), LoadReport(live_mib=1000, disk=DiskStatus.FULL))
+    member.is_spared = True
+    for _ in range(4):
+        assert await member.settle(0) == {DiskStatus.FINE}
+    assert member.trash_files == 0
+    await trio.sleep(space.PATIENCE_S + 1)
+    assert DiskStatus.FULL in await member.settle(0)
+
+
 async def test_the_disk_is_full_only_when_the_last_trash_has_left_it(member):
     await member.settle(50)
     member.loads |= dict.fromkeys(("n2", "n3"), LoadReport(live_mib=1000, disk=DiskStatus.FULL))
