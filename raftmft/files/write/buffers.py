@@ -18,7 +18,7 @@ from raftmft.store.chunk_memory import CHUNK_MEMORY
 
 MAX_SLOTS = 16
 """The most slots (MiB of content) that the uploads of one session keep in memory."""
-WORKER_SLOTS = 24
+WORKER_SLOTS = 16
 """The most slots that all sessions of a worker keep in memory, except that each may always have LEAST_SLOTS."""
 LEAST_SLOTS = 2
 """One write touches at most this many slots, so a session never has to wait for another one."""
