@@ -5,7 +5,6 @@ The node calls `select` first. The other functions then use the state that it ha
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import astuple, dataclass
@@ -35,8 +34,6 @@ from raftmft.text.display import clipped, counted
 
 MAX_SEARCHED = 1000
 """The number of snapshots that are searched for a path. Only the changed blocks of each state are downloaded."""
-ADVICE_LIMIT_S = 60.0
-"""How long to search for another snapshot to recommend."""
 HANDOVER_BYTES = 4 << 20
 """The size of the chunks that are passed to the node at a time."""
 CHECKED_AT_ONCE = 100
@@ -234,11 +231,8 @@ def _last_with_files(
 
     With `origin`, it ignores the files of another user or folder that had the same name.
     """
-    deadline_s = time.monotonic() + ADVICE_LIMIT_S
     newest_first = [other for other in reversed(snapshot_ids(task.repository)) if other != chosen]
     for other in sorted(newest_first, key=lambda other: other > chosen)[:MAX_SEARCHED]:
-        if time.monotonic() > deadline_s:
-            break
         try:
             snapshot = read_snapshot(task.repository, other)
             loaded = _load(task, snapshot, [], path, names, renames) if snapshot.info.files else None
