@@ -17,6 +17,7 @@ import json
 import posixpath
 import shlex
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
 from raftmft.core.command import RELEASE_0_5
@@ -148,6 +149,12 @@ def awaits_marker(spec: Spec, event: Event) -> bool:
 
 def options_of(line: str) -> dict[str, str]:
     """Returns the options that an action's line gives. The action's name is a key too."""
+    return dict(_parsed_options(line))
+
+
+@lru_cache(1024)
+def _parsed_options(line: str) -> Mapping[str, str]:
+    """shlex reads one character at a time, and a line is needed several times for each event."""
     words = (word.partition("=") for word in shlex.split(line))
     return {name: value for name, _, value in words}
 
