@@ -16,6 +16,8 @@ from typing import Any
 
 MAX_ROWS = 8192
 """The size of each dictionary. A full one is emptied."""
+MAX_LARGE_ROWS = 256
+"""Replaces MAX_ROWS for events and the definitions of rules."""
 USUALLY_EMPTY = (
     "ages",
     "downloads",
@@ -38,6 +40,8 @@ USUALLY_EMPTY = (
     "guesses",
     "unrenamed",
     "totp",
+    "batches",
+    "event_files",
 )
 """The tables for which `may_have_rows` can be False."""
 
@@ -56,6 +60,8 @@ _TRIGGERS = [
     ("policies", "INSERT", "1", "forget_policy(new.tree)"),
     ("policies", "UPDATE OF holds", "1", "forget_policy(new.tree)"),
     ("policies", "DELETE", "1", "forget_policy(old.tree)"),
+    *(("events", change, "1", "forget_event(old.id)") for change in ("UPDATE", "DELETE")),
+    *(("rule_specs", change, "1", "forget_specs()") for change in ("UPDATE", "DELETE")),
     *((table, "INSERT", "1", f"recount('{table}', 1)") for table in USUALLY_EMPTY),
     *((table, "DELETE", "1", f"recount('{table}', 0)") for table in USUALLY_EMPTY),
 ]
@@ -98,11 +104,15 @@ class RowCache:
         """The (parent, name) of a directory."""
         self.policies: dict[int, Any] = {}
         """The FilePolicy (retention/enforcement/policies.py) of a tree."""
+        self.events: dict[int, Any] = {}
+        """The Event (rules/event.py) with an ID."""
+        self.specs: dict[int, dict[str, Any]] = {}
+        """The definition of a rule at a version."""
 
-    def keep[K, V](self, rows: dict[K, V], key: K, row: V) -> None:
+    def keep[K, V](self, rows: dict[K, V], key: K, row: V, limit: int | None = None) -> None:
         """Adds a row that was just read to one of the dictionaries."""
         if self.is_active:
-            if len(rows) >= MAX_ROWS:
+            if len(rows) >= (limit or MAX_ROWS):
                 rows.clear()
             rows[key] = row
 
@@ -113,6 +123,8 @@ class RowCache:
         db.create_function("forget_principals", 0, self.principals.clear)
         db.create_function("forget_directories", 0, self._forget_directories)
         db.create_function("forget_policy", 1, self._forget_policy)
+        db.create_function("forget_event", 1, self._forget_event)
+        db.create_function("forget_specs", 0, self.specs.clear)
         db.create_function("recount", 2, self.may_have_rows.recount)
         for (name,) in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
             db.execute(f"DROP TRIGGER temp.{name}")
@@ -142,6 +154,8 @@ class RowCache:
         self.principals.clear()
         self.protocols.clear()
         self.policies.clear()
+        self.events.clear()
+        self.specs.clear()
         self._forget_directories()
 
     def _forget_principal(self, session: int) -> None:
@@ -150,6 +164,9 @@ class RowCache:
 
     def _forget_policy(self, tree: int) -> None:
         self.policies.pop(tree, None)
+
+    def _forget_event(self, number: int) -> None:
+        self.events.pop(number, None)
 
     def _forget_directories(self) -> None:
         self.directories.clear()

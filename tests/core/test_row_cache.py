@@ -21,6 +21,7 @@ from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.outcome import Code
 from raftmft.core.row_cache import RowCache
+from raftmft.core.rules.events import page_of
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.state import Refuse, State
 from tests.support.core.machine_world import MEMBERS, World, content, open_machine, path
@@ -54,6 +55,9 @@ def assert_is_current(machine: Machine) -> None:
     directories = db.execute("SELECT parent, name, inode FROM dentries WHERE kind = 0").fetchall()
     assert cache.directories.items() <= {(parent, name): (inode, 0) for parent, name, inode in directories}.items()
     assert cache.locations.items() <= {inode: (parent, name) for parent, name, inode in directories}.items()
+    assert cache.events.items() <= {event.id: event for event in page_of(db, limit=-1)}.items()
+    for version, spec in cache.specs.items():
+        assert spec == json.loads(db.execute("SELECT spec FROM rule_specs WHERE version = ?", (version,)).fetchone()[0])
     for table, may_have_rows in cache.may_have_rows.items():
         assert may_have_rows == bool(db.execute(f"SELECT count(*) FROM {table}").fetchone()[0]), table
 
@@ -76,6 +80,8 @@ def fill(machine: Machine) -> None:
     for parent, name in machine._db.execute("SELECT parent, name FROM dentries").fetchall():
         machine.namespace.lookup(parent, name)
         machine.namespace.place(View(0, 0), parent, name)
+    for event in machine.events.page():
+        machine.rules.spec_of(machine.events.get(event.id).version)
     for table in row_cache.USUALLY_EMPTY:
         assert machine._state.cache.may_have_rows[table] in (False, True)
 

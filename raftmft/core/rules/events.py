@@ -24,6 +24,7 @@ from raftmft.core.members.registry import Members
 from raftmft.core.option_store import Options
 from raftmft.core.options import LINK_MAIL_KEY, QUEUE_KEY
 from raftmft.core.outcome import Code
+from raftmft.core.row_cache import MAX_LARGE_ROWS
 from raftmft.core.rules import detached, retries
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake
 from raftmft.core.rules.destinations.store import DestinationStore
@@ -139,8 +140,13 @@ class Events:
         return [one for one in rule.spec["actions"] if kind_of(one) == "mail"] if rule else []
 
     def get(self, number: int) -> Event | None:
-        """Returns an event, or None if it does not exist or has been deleted."""
-        return next(iter(_select(self._state.db, "id = ?", number)), None) if self._registry.may_have_events else None
+        """Returns an event, or None if it does not exist or has been deleted. Callers must not change its facts."""
+        cache = self._state.cache
+        event: Event | None = cache.events.get(number)
+        if event is None and self._registry.may_have_events:
+            for event in _select(self._state.db, "id = ?", number):
+                cache.keep(cache.events, number, event, MAX_LARGE_ROWS)
+        return event
 
     def page(
         self, *, state: str | None = None, rule: str | None = None, before: int = 1 << 62, limit: int = 100

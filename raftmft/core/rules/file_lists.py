@@ -323,6 +323,8 @@ class FileLists:
         return str(actions[0]["line"]).partition(" ")[0] if actions else ""
 
     def _files(self, event: Event, step: int, clause: str, *values: int) -> list[Event]:
+        if not self._state.cache.may_have_rows["event_files"]:
+            return []
         rows = self._rows(
             "SELECT position, facts, file, file_version, tree, size, depth, ids FROM event_files "
             f"WHERE event = ? AND step = ? {clause}",

@@ -175,16 +175,23 @@ class EventOrder:
     def _advance(self, kind: _Kind, key: int | str, rule: str) -> None:
         if not key:
             return
-        running = self._first(kind, key, rule, 0) if kind is _LANE else None
-        self._state.db.execute(
-            f"UPDATE {kind.events} SET blocked = 1 WHERE {kind.waiting} AND rule = ? AND blocked = 0", (key, rule)
-        )
-        if (first := self._first(kind, key, rule, 1)) is not None and not self._obstacle(kind, key, first):
+        running = self._first(kind, key, rule, 0)
+        heads = filter(None, (running, self._first(kind, key, rule, 1)))
+        first = min(heads, key=lambda event: (event.sequence, event.id), default=None)
+        if first is not None and self._obstacle(kind, key, first):
+            first = None
+        if running is not None:
+            self._state.db.execute(
+                f"UPDATE {kind.events} SET blocked = 1 WHERE {kind.waiting} AND rule = ? AND blocked = 0 AND id != ?",
+                (key, rule, first.id if first else 0),
+            )
+        if first is not None:
             # An older event can displace one whose attempt is in progress. Only that one's owner knows when it ends.
-            self._unblock(first, (running or first).member)
+            self._unblock(first, running.member if running and kind is _LANE else first.member)
 
     def _unblock(self, event: Event, member: str) -> None:
-        self._state.db.execute("UPDATE events SET blocked = 0, member = ? WHERE id = ?", (member, event.id))
+        if event.blocked:
+            self._state.db.execute("UPDATE events SET blocked = 0, member = ? WHERE id = ?", (member, event.id))
         self._stirred.add((member, event.rule))
 
     def _queue(self, event: Event) -> tuple[_Kind, int | str]:

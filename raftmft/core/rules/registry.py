@@ -24,6 +24,7 @@ from raftmft.core.identity.session_protocols import protocol_of
 from raftmft.core.lookups import Key, Lookup, key_of, scope_of
 from raftmft.core.names import NAME_RULE, bytes_of, is_temporary_user, text_of, user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.core.row_cache import MAX_LARGE_ROWS
 from raftmft.core.rules.changes import audit_records
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.selection import (
@@ -335,7 +336,7 @@ class RuleRegistry:
         return {count: sum(row[at] for row in rows) for at, count in enumerate(COUNTS)}
 
     def spec_of(self, version: int) -> dict[str, Any]:
-        """Returns the definition of a rule at this version, which the events of that version follow."""
+        """Returns the definition of a rule at this version, which the events of that version follow. It is shared."""
         if version == MAIL_RULE.version:
             return MAIL_RULE.spec
         if version == MDN_RULE.version:
@@ -344,7 +345,11 @@ class RuleRegistry:
             parts = failure_parts(self.spec_of(-version // MAX_PARTS))
             part = -version % MAX_PARTS
             return parts[part] if part < len(parts) else parts[0] | {"actions": []}
-        return dict(json.loads(self._rows("SELECT spec FROM rule_specs WHERE version = ?", version)[0][0]))
+        cache = self._state.cache
+        if (spec := cache.specs.get(version)) is None:
+            spec = dict(json.loads(self._rows("SELECT spec FROM rule_specs WHERE version = ?", version)[0][0]))
+            cache.keep(cache.specs, version, spec, MAX_LARGE_ROWS)
+        return spec
 
     def forget(self) -> None:
         """Clears the cache of rules."""

@@ -146,7 +146,7 @@ class Dispatcher:
                     await self._serve(key, walk, is_regular)
                 silent_at = trio.current_time() - SILENT_S
                 on_silent({slot.target.name for slot in self._busy.values() if slot.progressed_at < silent_at})
-                is_owner = self._machine.rules.may_have_work and self._me in self._events.owners()
+                is_owner = self._busy or (self._machine.rules.may_have_work and self._me in self._events.owners())
                 with trio.move_on_at(all_at if is_owner else math.inf):
                     await self._wake.wait()
 

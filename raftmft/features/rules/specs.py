@@ -12,6 +12,7 @@ import json
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from raftmft.cluster.certificates import SealBroken
@@ -56,6 +57,8 @@ SERIES_WARNING = (
     "it; to deliver all of them, omit overwrite=yes"
 )
 _SEALED_AS = "secrets of an action"
+_parse_stored = lru_cache(256)(Action.parse)
+"""Only for stored lines, which have no secrets."""
 
 
 class Wanted(NamedTuple):
@@ -194,7 +197,7 @@ def lines_of(spec: Spec) -> dict[str, list[str]]:
 
 def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, ActionKind, dict[str, str]]:
     """Returns an action's name, kind and all options; the secrets only with a vault. Raises as Vault.open."""
-    action = Action.parse(stored["line"])
+    action = _parse_stored(stored["line"])
     if vault is not None and action.secrets:
         action = action.changed(_secrets_of(stored, vault))
     return action.name, action.kind, action.options()
@@ -222,7 +225,7 @@ def inputs_of(spec: Spec) -> list[int]:
 
 def private_steps(spec: Spec) -> list[int]:
     """The steps, counted from 1, whose results are private."""
-    actions = [Action.parse(action["line"]) for action in spec["actions"]] if has_private_results(spec) else []
+    actions = [_parse_stored(action["line"]) for action in spec["actions"]] if has_private_results(spec) else []
     return [
         step
         for step, action in enumerate(actions, 1)
@@ -232,7 +235,7 @@ def private_steps(spec: Spec) -> list[int]:
 
 def is_intermediate(spec: Spec, step: int) -> bool:
     """Whether a step's result is stored beside its source for a later step, so that the next one may replace it."""
-    action = Action.parse(spec["actions"][step - 1]["line"])
+    action = _parse_stored(spec["actions"][step - 1]["line"])
     if "/" in action.given.get("to", "") or action.given.get("exists") or action.given.get("overwrite"):
         return False
     return step in inputs.passed_on(_steps_of(spec), inputs_of(spec))

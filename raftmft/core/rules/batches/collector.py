@@ -145,7 +145,7 @@ class Collector:
         is_rename = record["kind"] == "rename"
         was_taken = record["outcome"].startswith(NO_EFFECT)  # a failure action may have moved the file
         if not (
-            (self._missing.is_on or store.select("1"))
+            ((self._missing.is_on and record["address"]) or store.select("1"))
             and record["path"]
             and (record["outcome"].startswith("ok") or was_taken)
         ):

@@ -91,6 +91,8 @@ class BatchStore:
 
     def select(self, where: str, *values: Any, limit: int = 1) -> list[Batch]:
         """Returns the oldest batches that meet a condition."""
+        if not self._state.cache.may_have_rows["batches"]:
+            return []
         return [
             Batch(*row)
             for row in self.rows(f"SELECT * FROM batches WHERE {where} ORDER BY event LIMIT {limit}", *values)
