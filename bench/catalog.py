@@ -62,7 +62,9 @@ BENCHMARKS = {
         "user-import": "Time to import 200 users from each kind of source",
         "ldap-login": "Login time with a healthy, slow or failed LDAP server",
         "rules": "Cost of a webhook rule, and event delivery while nodes are killed",
-        "push": "Time and logins for 1,000 ordered pushes to a distant sshd, compared with sftp",
+    },
+    "automation": {
+        "workflows": "Rules, pushes, pulls and bulk commands, compared with rclone, gpg and other tools",
     },
     "admin": {
         "audit-log": "Size, query time and proof time of an audit log with ten million records",

@@ -518,11 +518,10 @@ def test_round_trips() -> None:
 
 
 @pytest.mark.soak
-def test_push(tmp_path: Path) -> None:
-    """Ignores the exit code, which depends on the machine's other work."""
-    words = "push", "--files", "9", "--dir", tmp_path
-    printed = subprocess.run([sys.executable, "-m", "bench", *words], cwd=CHECKOUT, stdout=subprocess.PIPE).stdout
-    assert [row["is_intact"] and row["is_in_order"] for row in json.loads(printed)["rows"]] == [True] * 2
+def test_workflows(tmp_path: Path) -> None:
+    (line,) = run("workflows", "--rounds", "1", "--scale", "0.02", "--dir", str(tmp_path))
+    rows = json.loads(line)["rows"]
+    assert len(rows) == 24 and all(row["ratio"] > 0 for row in rows)
 
 
 @pytest.mark.soak

@@ -1,0 +1,1 @@
+"""Benchmarks of rules, pushes and pulls."""
