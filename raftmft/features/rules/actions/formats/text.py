@@ -13,7 +13,9 @@ from raftmft.node.egress.errors import Failed
 
 NEWLINES = {"keep": "", "lf": "\n", "crlf": "\r\n", "cr": "\r", "nl": NL}
 MAX_RECORD_CHARS = 32_760
-_MAX_STEP_BYTES = 64 << 10
+_MAX_STEP_BYTES = 1 << 20
+_SLICE_BYTES = 64 << 10
+"""Bounds the time for which one operation on a string holds the GIL."""
 _MAX_PADDED_CHARS = 4 << 20
 _MAX_CHARACTER_BYTES = 4
 _BOMS = {
@@ -33,7 +35,7 @@ class TextConverter:
     """Converts one file. An empty `newline` keeps the line ends, and a record length of 0 means lines.
 
     A missing character set is UTF-8, unless the source has a byte order mark. If both are missing, the file keeps its
-    own. Callers pass at most `step_bytes` at a time, which bounds the output and the time for which the GIL is held.
+    own. Callers pass at most `step_bytes` at a time, which bounds the output.
     """
 
     def __init__(
@@ -56,6 +58,10 @@ class TextConverter:
 
     def convert(self, data: bytes, is_last: bool = False) -> bytes:
         """Returns the next part of the result. Raises Failed with the position of what cannot be converted."""
+        parts = [self._convert_slice(data[at : at + _SLICE_BYTES], False) for at in range(0, len(data), _SLICE_BYTES)]
+        return b"".join([*parts, self._convert_slice(b"", True)] if is_last else parts)
+
+    def _convert_slice(self, data: bytes, is_last: bool) -> bytes:
         self._undecoded += data
         if len(self._undecoded) < _MAX_CHARACTER_BYTES and not is_last:
             return b""
@@ -70,14 +76,21 @@ class TextConverter:
             text = text.removesuffix(tail)
             used = used - len(self._source.codec.encode(tail)[0])
         self._decoded = text
-        self._check(text := self._composed(text))
+        # Text that the target can represent needs neither composing nor a search for a missing character.
+        lines = self._with_lf(text)
+        try:
+            result = self._encoded(bom, text, lines)
+            self._check(text, is_encodable=True)
+        except UnicodeEncodeError:
+            self._check(text := self._composed(text), is_encodable=False)
+            lines = self._with_lf(text)
+            result = self._encoded(bom, text, lines)
         if is_invalid:
             raise self._error(
                 text,
                 f"the byte 0x{data[used]:02X} is not valid {self._source.name}; set from= to the file's character set",
             )
-        result = self._with_line_ends(text)
-        self._line, self._column = self._position_after(text)
+        self._line, self._column = self._position_after(lines)
         self._offset = self._offset + used
         self._undecoded = data[used:]
         if is_last and self._column:
@@ -85,8 +98,11 @@ class TextConverter:
                 raise self._error(
                     "", f"the last record has fewer than {self._source_record} characters; check from_record="
                 )
-            result += " " * (self._target_record - self._column)
-        return self._target.codec.encode(bom + result)[0]
+            result += self._target.codec.encode(" " * (self._target_record - self._column))[0]
+        return result
+
+    def _encoded(self, bom: str, text: str, lines: str) -> bytes:
+        return self._target.codec.encode(bom + self._with_line_ends(text, lines))[0]
 
     def _begin(self) -> str:
         """Consumes the source's byte order mark, and returns that of the result."""
@@ -127,13 +143,14 @@ class TextConverter:
 
         return _DECOMPOSED.sub(composed, text) if self._composes and not text.isascii() else text
 
-    def _check(self, text: str) -> None:
+    def _check(self, text: str, *, is_encodable: bool) -> None:
         """Raises Failed for the first character that cannot be converted."""
         faults = []
         marked = text.replace(NL, "\n") if self._source.is_ebcdic else text
         marked = marked.replace("\r", "\n")  # unlike _with_lf, this keeps the indexes
         try:
-            self._target.codec.encode(marked)
+            if not is_encodable:
+                self._target.codec.encode(marked)
         except UnicodeEncodeError as error:
             faults.append(
                 (
@@ -173,23 +190,23 @@ class TextConverter:
         if length := self._source_record:
             return "\n".join(text[max(0, at) : at + length] for at in range(-self._column, len(text) + 1, length))
         text = text.replace(NL, "\n") if self._source.is_ebcdic else text
-        return text.replace("\r\n", "\n").replace("\r", "\n")
+        return text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text
 
-    def _with_line_ends(self, text: str) -> str:
+    def _with_line_ends(self, text: str, lines: str) -> str:
+        """`lines` is the same text after `_with_lf`."""
         if self._target_record:
-            *lines, rest = (" " * self._column + self._with_lf(text)).split("\n")
-            return ("".join(line.ljust(self._target_record) for line in lines) + rest)[self._column :]
+            *complete, rest = (" " * self._column + lines).split("\n")
+            return ("".join(line.ljust(self._target_record) for line in complete) + rest)[self._column :]
         if self._newline or self._source_record:
-            return self._with_lf(text).replace("\n", self._newline or "\n")
+            return lines.replace("\n", self._newline or "\n")
         return text.replace(NL, "\n") if self._source.is_ebcdic and not self._target.is_ebcdic else text
 
-    def _position_after(self, text: str) -> tuple[int, int]:
-        lines = self._with_lf(text)
+    def _position_after(self, lines: str) -> tuple[int, int]:
         count = lines.count("\n")
         return self._line + count, len(lines.rpartition("\n")[2]) + (0 if count else self._column)
 
     def _error(self, before: str, cause: str) -> Failed:
-        line, column = self._position_after(before)
+        line, column = self._position_after(self._with_lf(before))
         text = self._decoded
         length = bisect(range(len(text)), len(before), key=lambda last: len(self._composed(text[: last + 1])))
         offset = self._offset + len(self._source.codec.encode(text[:length])[0])

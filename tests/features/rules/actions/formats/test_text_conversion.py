@@ -1,5 +1,6 @@
 """`convert` agrees with iconv, names the position of each fault, and does not depend on how a file is split."""
 
+import codecs
 import shutil
 import subprocess
 from dataclasses import replace
@@ -7,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from raftmft.features.rules.actions.formats.charsets import charset_of
+from raftmft.features.rules.actions.formats.text import TextConverter
 from raftmft.features.rules.model import Action
 from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import do, job
@@ -99,6 +101,30 @@ async def test_the_first_fault_fails_permanently_with_its_position(options, data
         with pytest.raises(Failed) as failure:
             await converted(options, data, size)
         assert error in str(failure.value) and failure.value.final
+
+
+def test_valid_text_is_encoded_once():
+    target = charset_of("windows-1252")
+    encoded = []
+
+    def encode(text):
+        encoded.append(text)
+        return target.codec.encode(text)
+
+    converter = TextConverter(None, target._replace(codec=codecs.CodecInfo(encode, None)), "", 0, 0)
+    text = "Müller;5 €\n" * 20_000
+    assert converter.convert(text.encode(), is_last=True) == text.encode("cp1252")
+    assert "".join(encoded) == text
+
+
+async def test_a_chunk_is_converted_in_one_step():
+    steps = []
+
+    async def write(_path, pieces):
+        steps.extend([piece async for piece in pieces if piece])
+
+    await do("convert", replace(job(data=b"a\n" * (1 << 19)), write=write), newline="crlf")
+    assert len(steps) == 1
 
 
 async def test_padding_is_produced_in_bounded_pieces():
