@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
-from contextlib import suppress
-from dataclasses import dataclass, field
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass
 
 import trio
+
+from raftmft.node.egress.idle_pool import Entry, IdlePool
 
 IDLE_S = 1.5
 """Shorter than the time after which common servers close an idle connection."""
@@ -20,37 +22,19 @@ class PooledConnection:
     key: Hashable
     plain: trio.SocketStream
     stream: trio.abc.Stream
-    idle: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
-_IDLE = trio.lowlevel.RunVar[list[PooledConnection] | None]("idle HTTP connections", None)
+_IDLE = IdlePool[PooledConnection](MAX_IDLE, lambda link: not link.plain.socket.is_readable())
 
 
 def take(key: Hashable) -> PooledConnection | None:
     """Returns an idle connection on which nothing has arrived. The caller must close it, or `keep` it."""
-    for link in reversed(links := _IDLE.get() or []):
-        if link.key == key and not link.plain.socket.is_readable():
-            links.remove(link)
-            link.idle.cancel()
-            return PooledConnection(key, link.plain, link.stream)
-    return None
+    return entry.resource if (entry := _IDLE.take(key)) else None
 
 
 def keep(link: PooledConnection, idle_s: float = IDLE_S) -> None:
     """Closes the connection unless it is taken within this time."""
-    if (links := _IDLE.get()) is None:
-        _IDLE.set(links := [])
-    links.append(link)
-    if len(links) > MAX_IDLE:
-        link.idle.cancel()
-    trio.lowlevel.spawn_system_task(_expire, link, links, idle_s)
-
-
-async def _expire(link: PooledConnection, links: list[PooledConnection], idle_s: float) -> None:
-    try:
-        with link.idle:
-            await trio.sleep(idle_s)
-    finally:
-        with suppress(ValueError, OSError):  # it was taken
-            links.remove(link)
-            link.plain.socket.close()
+    removal = AsyncExitStack()
+    removal.enter_context(suppress(OSError))
+    removal.enter_context(link.plain.socket)
+    _IDLE.keep(Entry(link.key, link, removal, trio.current_time() + idle_s))
