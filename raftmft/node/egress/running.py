@@ -1,7 +1,8 @@
 """Runs a program without a shell, with a clean environment and limited output, and then kills its process group.
 
 `run_allowed` is for programs that a rule names, and `run` is for those that raftmft itself names. The caller enforces a
-timeout by cancelling, which kills the process group. The program's parent process is `supervisor.py`.
+timeout by cancelling, which kills the process group. The program's parent process is `supervisor.py`. Starting
+one costs more than most programs do, so it is kept for the next program.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import socket
 import subprocess
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,20 +26,27 @@ from raftmft.errors import first_exception
 from raftmft.immutable import immutable
 from raftmft.interpreter import python_command
 from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.idle_pool import IdlePool
+from raftmft.node.egress.supervisor import CHILD_OPTION, REUSE
 from raftmft.node.egress.watched_input import WatchedInput
 from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings
 from raftmft.text.display import clipped
 
 MAX_OUTPUT_BYTES = 1 << 20
 MAX_END_S = 5.0
-SUPERVISOR = python_command("-I", "-S", str(Path(__file__).with_name("supervisor.py")))
+MAX_IDLE_SUPERVISORS = 16
+LIFETIME_S = 60.0
+"""An older supervisor starts no further program, so a change to its systemd unit applies after this time."""
+SUPERVISOR = python_command("-I", "-S", str(Path(__file__).with_name("supervisor.py")), CHILD_OPTION)
 SUPERVISOR_SOCKET = "/run/raftmft-command.sock"
-_ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LANG": "C.UTF-8"}
+ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LANG": "C.UTF-8"}
 _IS_EXECUTABLE = """test -f "$1" && test -x "$1" || exit 1
 read -r line < "$1"
 case $line in '#!'*) set -f -- ${line#??}; test -x "$1";; esac"""
 Stdin = AsyncIterable[bytes] | WatchedInput | None
 Sink = Callable[[bytes], Awaitable[object]]
+# The socket of an idle supervisor is readable only if the process has exited.
+_SUPERVISORS = IdlePool[trio.SocketStream](MAX_IDLE_SUPERVISORS, lambda stream: not stream.socket.is_readable())
 
 
 @immutable
@@ -104,7 +113,7 @@ async def _run_for(
         account = {}
     if account.get("user") == os.geteuid():
         return await run(argv, stdin, env=env, sink=sink)
-    request = {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}
+    request = {"args": argv, "env": {**ENVIRONMENT, **(env or {})}}
     if os.geteuid() == 0:
         if not account:
             raise Failed(
@@ -112,7 +121,7 @@ async def _run_for(
                 unavailable=True,
                 is_local=True,
             )
-        async with _start_supervisor(program) as supervisor:
+        async with _SUPERVISORS.borrowed(None, partial(_start_supervisor, program), LIFETIME_S) as supervisor:
             return await _communicate(supervisor, request | account, stdin, sink)
     if user != COMMAND_USER:
         raise Failed(
@@ -121,16 +130,8 @@ async def _run_for(
             unavailable=True,
             is_local=True,
         )
-    try:
-        supervisor = await trio.open_unix_socket(SUPERVISOR_SOCKET)
-    except OSError:
-        raise Failed(
-            f"{settings.name} cannot run commands as {user}; on that host, run systemctl enable --now "
-            "raftmft-command.socket (without systemd, set command_user to the node's own user)",
-            unavailable=True,
-            is_local=True,
-        ) from None
-    with supervisor.socket:
+    # Different programs never share a unit.
+    async with _SUPERVISORS.borrowed(program, partial(_start_unit, settings), LIFETIME_S) as supervisor:
         return await _communicate(supervisor, request, stdin, sink)
 
 
@@ -146,8 +147,8 @@ async def run(
     If there is a `sink`, it receives standard output, without a limit. An exception from `stdin` or `sink` is
     propagated, and the program is then killed without seeing the end of its input.
     """
-    async with _start_supervisor(argv[0]) as supervisor:
-        return await _communicate(supervisor, {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}, stdin, sink)
+    async with _SUPERVISORS.borrowed(None, partial(_start_supervisor, argv[0]), LIFETIME_S) as supervisor:
+        return await _communicate(supervisor, {"args": argv, "env": {**ENVIRONMENT, **(env or {})}}, stdin, sink)
 
 
 def _account(user: str) -> dict[str, Any]:
@@ -155,6 +156,21 @@ def _account(user: str) -> dict[str, Any]:
         return {"user": int(user), "group": int(user), "extra_groups": []}
     entry = pwd.getpwnam(user)
     return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": os.getgrouplist(user, entry.pw_gid)}
+
+
+@asynccontextmanager
+async def _start_unit(settings: Settings) -> AsyncIterator[trio.SocketStream]:
+    try:
+        supervisor = await trio.open_unix_socket(SUPERVISOR_SOCKET)
+    except OSError:
+        raise Failed(
+            f"{settings.name} cannot run commands as {settings.command_user}; on that host, run systemctl enable --now "
+            "raftmft-command.socket (without systemd, set command_user to the node's own user)",
+            unavailable=True,
+            is_local=True,
+        ) from None
+    with supervisor.socket:
+        yield supervisor
 
 
 @asynccontextmanager
@@ -168,7 +184,7 @@ async def _start_supervisor(program: str) -> AsyncIterator[trio.SocketStream]:
                     stdin=there.fileno(),
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL,
-                    env=_ENVIRONMENT,
+                    env=ENVIRONMENT,
                     start_new_session=True,
                 )
         except OSError as error:
@@ -199,7 +215,7 @@ async def _send_request(
         if isinstance(stdin, WatchedInput):
             kept.enter_context(stdin.watching(theirs[0]))
         rights = array.array("i", [*theirs, ours[0].fileno()]).tobytes()
-        await supervisor.socket.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
+        await supervisor.socket.sendmsg([REUSE], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
     await supervisor.send_all(json.dumps(request).encode() + b"\n")
     return ours
 
@@ -246,7 +262,8 @@ async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], s
                     reading.start_soon(gather, pipes[1], output, sink)
                     reading.start_soon(gather, pipes[2], errors)
                     with suppress(trio.BrokenResourceError):
-                        await gather(supervisor, end)
+                        while not end.endswith(b"\n") and (piece := await supervisor.receive_some()):
+                            end += piece
                 feeding.cancel_scope.cancel()
         except ExceptionGroup as group:
             raise first_exception(group) from None
