@@ -15,6 +15,7 @@ from raftmft.features.expiring.feature import ExpiringFeature
 from raftmft.features.mail.attention import DELAYED as DELAYED_MAIL
 from raftmft.features.mail.feature import MailFeature
 from raftmft.features.rules import attention, batches, document, impact, mail_servers
+from raftmft.features.rules.actions.gpg import remove_abandoned_keyrings
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
@@ -143,10 +144,14 @@ class RulesFeature(Feature):
 
     def tasks(self) -> list[Task]:
         return [
-            Task("rule-events", self._delivery.run),
+            Task("rule-events", self._run_events),
             *self._scheduler.tasks(),
             Task("inspections", self.inspector.run),
         ]
+
+    async def _run_events(self) -> None:
+        remove_abandoned_keyrings()
+        await self._delivery.run()
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         await self._expiries.find(search)

@@ -1,14 +1,23 @@
 """Runs the host's gpg in a temporary home directory, which is in memory where the host allows that.
 
-gpg-agent is started by the import of a private key, and stopped before the directory is removed.
+gpg-agent is started by the import of a private key, and stopped before the directory is removed. Setting up a
+keyring costs more than a small file does, so it is kept for the next file that needs exactly the same keys.
+
+A shell removes the keyring when its input ends, and so also if the node is killed. If the shell is killed too, as by
+systemd, the next start of the node removes the directories that are not locked.
 """
 
 from __future__ import annotations
 
+import fcntl
 import os
 import re
+import shutil
+import subprocess
+import time
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
-from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -24,10 +33,17 @@ from raftmft.features.rules.actions.gpg_status import (
 )
 from raftmft.node.egress import running
 from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.idle_pool import IdlePool
 from raftmft.text.encodings import unquoted
 
 MEMORY = "/dev/shm"
 MAX_AGENT_STOP_S = 2.0
+MAX_IDLE_KEYRINGS = 16
+KEYRING_LIFETIME_S = 60.0
+_PREFIX = "raftmft-gpg-"
+# An agent normally exits when its directory is removed, but that of gpg 2.5 sometimes stays, with the keys.
+_REMOVE_AT_END_OF_INPUT = """exec > /dev/null 2>&1; read -r _
+test -d "$1/private-keys-v1.d" && gpgconf --homedir "$1" --kill gpg-agent; rm -rf "$1" """
 _BOM = "\ufeff"
 _KEY_BLOCK = re.compile(
     r"-----BEGIN PGP (PUBLIC|PRIVATE) KEY BLOCK-----(.*?)(?:-----END PGP|(?=-----BEGIN PGP)|\Z)", re.DOTALL
@@ -41,6 +57,8 @@ class Gpg:
 
     def __init__(self, home: Path) -> None:
         self._home = home
+        self._imported: dict[tuple[str, str], list[str]] = {}
+        self._listed: dict[tuple[str, bool], tuple[list[Key], float]] = {}
 
     async def run(
         self,
@@ -97,14 +115,29 @@ class Gpg:
 
     async def import_keys(self, option: str, text: str) -> list[str]:
         """Imports every armored key in the value of an option, and returns the fingerprints. Raises Failed."""
+        if (option, text) in self._imported:
+            return self._imported[option, text]
         armor = _key_blocks(text)
+        if "PRIVATE KEY" in armor and not self._home.is_relative_to(MEMORY):
+            raise environment_error(f"{MEMORY} is not writable")
         if "\n\n-----END" in armor:  # newer versions of gpg skip it silently
             raise Failed(
                 f"gpg cannot import an empty key block in {option}=; export the key again with gpg --armor", final=True
             )
         _write(self._home / option, armor)
         report = await self.run("--import", str(self._home / option), starts_agent="PRIVATE KEY" in armor)
-        return imported_fingerprints(report, option)
+        self._imported[option, text] = imported_fingerprints(report, option)
+        return self._imported[option, text]
+
+    async def keys_of(self, option: str, text: str, *, private: bool = False) -> list[Key]:
+        """Imports and lists the keys of an option. The list is reused until a key or subkey expires. Raises Failed."""
+        keys, listed_s = self._listed.get((text, private), ([], 0.0))
+        now_s = time.time()
+        # gpg counts whole seconds, so a list from the second of an expiry may not show it.
+        if not keys or any(listed_s - 2 <= part.expires_s <= now_s + 1 for key in keys for part in key.parts):
+            keys = await self.list_keys(await self.import_keys(option, text), private=private)
+            self._listed[text, private] = keys, now_s
+        return keys
 
     async def list_keys(self, fingerprints: list[str], *, private: bool = False) -> list[Key]:
         """Lists imported keys; with `private`, those that have a private part. Raises Failed if there are none."""
@@ -131,37 +164,54 @@ class Gpg:
         return not report.has_wrong_passphrase
 
 
+_KEYRINGS = IdlePool[Gpg](MAX_IDLE_KEYRINGS)
+
+
+def kept_gpg(passphrase: str, *keys: str) -> AbstractAsyncContextManager[Gpg]:
+    """Like `temporary_gpg`, but reuses a keyring after a success. The caller must import `keys`, and no others."""
+    return _KEYRINGS.borrowed((passphrase, *keys), partial(temporary_gpg, passphrase), KEYRING_LIFETIME_S)
+
+
 @asynccontextmanager
 async def temporary_gpg(passphrase: str) -> AsyncIterator[Gpg]:
     """Only the first line of `passphrase` counts."""
-    with ExitStack() as stack:
+    async with AsyncExitStack() as stack:
         try:
-            home = Path(
-                stack.enter_context(
-                    TemporaryDirectory(
-                        prefix="raftmft-gpg-",
-                        dir=MEMORY if os.access(MEMORY, os.W_OK) else None,
-                        ignore_cleanup_errors=True,
-                    )
-                )
+            parent = MEMORY if os.access(MEMORY, os.W_OK) else None
+            home = Path(stack.enter_context(TemporaryDirectory(prefix=_PREFIX, dir=parent, ignore_cleanup_errors=True)))
+            lock = stack.enter_context((home / "lock").open("wb", buffering=0))
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            lock.write(b".")
+            remover = await trio.lowlevel.open_process(
+                ["/bin/sh", "-c", _REMOVE_AT_END_OF_INPUT, "sh", home],
+                stdin=subprocess.PIPE,
+                env=running.ENVIRONMENT,
+                start_new_session=True,
             )
         except OSError as error:
             raise _not_writable(error) from None
+        stack.push_async_callback(_finish, remover)
         _write(home / "passphrase", passphrase.removeprefix(_BOM).partition("\n")[0].removesuffix("\r"))
         _write(home / "gpg-agent.conf", _AGENT_CONFIGURATION)
-        try:
-            yield Gpg(home)
-        finally:
-            await _stop_agent(home)
+        yield Gpg(home)
 
 
-async def _stop_agent(home: Path) -> None:
-    """An agent normally exits when its directory is removed, but that of gpg 2.5 sometimes stays, with the keys."""
-    with trio.move_on_after(MAX_AGENT_STOP_S, shield=True), suppress(OSError, trio.BrokenResourceError):
-        async with await trio.open_unix_socket(home / "S.gpg-agent") as agent:
-            await agent.send_all(b"KILLAGENT\n")
-            async for _reply in agent:
-                pass
+async def _finish(remover: trio.Process) -> None:
+    assert remover.stdin
+    with trio.move_on_after(MAX_AGENT_STOP_S, shield=True):
+        await remover.stdin.aclose()
+        await remover.wait()
+
+
+def remove_abandoned_keyrings() -> None:
+    """Removes this user's keyrings that no process uses any more."""
+    for home in Path(MEMORY).glob(f"{_PREFIX}*"):
+        with suppress(OSError):
+            if home.lstat().st_uid == os.geteuid():
+                with (home / "lock").open("rb") as lock:
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    if lock.read():  # An empty file is about to be locked.
+                        shutil.rmtree(home)
 
 
 def _write(path: Path, text: str) -> None:

@@ -23,7 +23,7 @@ from raftmft.features.rules.actions import gpg_status, pgp_packets
 from raftmft.features.rules.actions.base import ActionJob, ActionKind, Facts, Invalid, Options, is_yes
 from raftmft.features.rules.actions.files import destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import FILE, FLAG, Form, Input
-from raftmft.features.rules.actions.gpg import Gpg, temporary_gpg
+from raftmft.features.rules.actions.gpg import Gpg, kept_gpg, temporary_gpg
 from raftmft.features.rules.actions.gpg_status import HIDDEN_RECIPIENT, GpgReport, Key, listed
 from raftmft.features.rules.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader
 from raftmft.features.rules.actions.publishing import (
@@ -59,7 +59,7 @@ def _describe(verb: str, options: Options, facts: Facts) -> str:
 
 
 async def _decrypt(options: Options, job: ActionJob) -> str:
-    async with temporary_gpg(options["passphrase"]) as gpg:
+    async with kept_gpg(options["passphrase"], options["key"], options["signer"]) as gpg:
         fingerprints = await gpg.import_keys("key", options["key"])
         signers = await gpg.import_keys("signer", options["signer"]) if options["signer"] else []
         async with aclosing(job.content()) as content, publishing(options, job) as result, task_group() as tasks:
@@ -177,10 +177,10 @@ async def _read_signed(gpg: Gpg, packets: Reader, result: Sink, signers: list[st
 
 
 async def _encrypt(options: Options, job: ActionJob) -> str:
-    async with temporary_gpg(options["passphrase"]) as gpg:
+    async with kept_gpg(options["passphrase"], options["key"], options["signer"]) as gpg:
         name = bytes_of(job.facts["name"])[:MAX_EMBEDDED_NAME_BYTES].decode(errors="surrogateescape")
         arguments = ["--utf8-strings", "--set-filename", name, "--encrypt", *["--armor"] * is_yes(options, "armor")]
-        recipients = await gpg.list_keys(await gpg.import_keys("key", options["key"]))
+        recipients = await gpg.keys_of("key", options["key"])
         if unusable := [f"{key.name} {problem}" for key in recipients if (problem := key.problem("e"))]:
             raise Failed(f"recipient key {listed(unusable)}; renew it, or remove it from key=", final=True)
         for key in recipients:
@@ -198,7 +198,7 @@ async def _encrypt(options: Options, job: ActionJob) -> str:
 
 async def _import_signer(gpg: Gpg, text: str) -> Key:
     """Returns the first private key that can sign."""
-    keys = await gpg.list_keys(await gpg.import_keys("signer", text), private=True)
+    keys = await gpg.keys_of("signer", text, private=True)
     for key in keys:
         if not key.problem("s"):
             return key
@@ -219,7 +219,7 @@ def _start_stage(tasks: trio.Nursery, stage: Callable[[Sink], Awaitable[None]]) 
 
 async def _test_decrypt(options: Options, job: ActionJob) -> str:
     async with temporary_gpg(options["passphrase"]) as gpg:
-        keys = await gpg.list_keys(await gpg.import_keys("key", options["key"]), private=True)
+        keys = await gpg.keys_of("key", options["key"], private=True)
         usable = [key for key in keys if any(part.has_secret and "e" in part.capabilities for part in key.parts)]
         if not usable:
             raise Failed("key= has no private key that can decrypt; export it with gpg --armor --export-secret-keys")
@@ -227,7 +227,7 @@ async def _test_decrypt(options: Options, job: ActionJob) -> str:
             raise gpg_status.wrong_passphrase(locked)
         text = f"can decrypt with {listed(key.name for key in usable)}"
         if options["signer"]:
-            signers = await gpg.list_keys(await gpg.import_keys("signer", options["signer"]))
+            signers = await gpg.keys_of("signer", options["signer"])
             if not (valid := [key for key in signers if "S" in key.usable_for]):
                 raise Failed(f"the signer's key {signers[0].name} {signers[0].problem('s')}; replace it in signer=")
             text += f", and accepts signatures by {listed(key.name for key in valid)}"

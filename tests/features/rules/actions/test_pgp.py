@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import time
 import zlib
 from dataclasses import replace
 from pathlib import Path
@@ -14,8 +15,10 @@ from cryptography.hazmat.primitives.ciphers.aead import AESOCB3
 
 from raftmft.features.rules.actions import gpg as gpg_module
 from raftmft.features.rules.actions import pgp_packets
+from raftmft.interpreter import python_command
 from raftmft.node.egress import running
 from raftmft.node.egress.errors import Failed
+from tests.support.cluster.harness import process_is_alive
 from tests.support.rules.action_tester import ActionTestWorld
 from tests.support.rules.action_world import NAMES, checked, do, job
 
@@ -447,6 +450,105 @@ def test_a_full_disk_is_retried(gpg, monkeypatch):
     write = gpg_module._write
     monkeypatch.setattr(gpg_module, "_write", lambda _path, text: write(Path("/dev/full"), text))
     assert_fails("No space left", gpg.decrypt, b"", final=False)
+
+
+@pytest.fixture
+def gpg_runs(monkeypatch):
+    """The arguments of each run of gpg."""
+    run = running.run
+    runs = []
+
+    async def recorded(argv, *arguments, **options):
+        runs.append(argv)
+        return await run(argv, *arguments, **options)
+
+    monkeypatch.setattr(running, "run", recorded)
+    return runs
+
+
+async def perform(kind, data, **options):
+    """Like `convert`, in the running event loop, which keeps its keyrings."""
+    written = []
+
+    async def write(_path, pieces):
+        written.extend([piece async for piece in pieces])
+
+    await do(kind, replace(job(data=data), write=write), **{"passphrase": "word", "to": "a", **options})
+    return b"".join(written)
+
+
+async def test_further_files_need_no_new_keyring(gpg, gpg_runs):
+    for _ in range(2):
+        gpg_runs.clear()
+        message = await perform("encrypt", RECORDS, key=gpg.public["ours"], signer=gpg.private["partner"])
+        assert await perform("decrypt", message, key=gpg.private["ours"], signer=gpg.public["partner"]) == RECORDS
+    assert len(gpg_runs) == 3, "one run each to encrypt, decrypt and verify"
+
+
+@pytest.mark.parametrize("changed", ["key", "signer", "revocation", "passphrase"])
+async def test_a_changed_option_applies_to_the_next_file(gpg, changed):
+    options = {"key": gpg.private["ours"], "signer": gpg.public["partner"]}
+    change, error = {
+        "key": ({"key": gpg.private["partner"]}, "no matching secret key"),
+        "signer": ({"signer": gpg.public["stranger"]}, "unknown key"),
+        "revocation": ({"signer": gpg.public["partner"] + gpg.revocation("partner")}, "is revoked"),
+        "passphrase": ({"passphrase": "wrong"}, "passphrase .* is wrong"),
+    }[changed]
+    message = gpg("-r ours -u partner -se", RECORDS)
+    await perform("decrypt", message, **options)
+    with pytest.raises(Failed, match=error):
+        await perform("decrypt", message, **options | change)
+
+
+async def test_keys_are_listed_again_when_one_expires(gpg, gpg_runs, monkeypatch):
+    async with gpg_module.temporary_gpg("") as keyring:
+        for year in (2020, 2022):
+            monkeypatch.setattr(time, "time", lambda year=year: (year - 1970) * 365.25 * 86400)
+            for _ in range(2):
+                await keyring.keys_of("key", gpg.public["expired"])
+    assert sum("--list-keys" in argv for argv in gpg_runs) == 2
+
+
+def test_private_keys_are_never_written_to_a_disk(gpg, monkeypatch):
+    monkeypatch.setattr(gpg_module, "MEMORY", "/nonexistent")
+    assert_fails("is not writable", gpg.decrypt, b"", final=False)
+    assert convert("encrypt", RECORDS, key=gpg.public["partner"])
+
+
+KILLED_NODE = """
+import os, sys, trio
+from raftmft.features.rules.actions.gpg import temporary_gpg
+
+async def main():
+    async with temporary_gpg("") as gpg:
+        await gpg.import_keys("key", sys.stdin.read())
+        async with await trio.open_unix_socket(gpg._home / "S.gpg-agent") as agent:
+            await agent.receive_some()
+            await agent.send_all(b"GETINFO pid\\n")
+            print(gpg._home, int((await agent.receive_some()).split()[1]), flush=True)
+        os.kill(os.getpid(), 9)
+
+trio.run(main)
+"""
+
+
+async def test_the_keyring_and_the_agent_of_a_killed_node_are_removed(gpg):
+    node = await trio.run_process(
+        python_command("-c", KILLED_NODE), stdin=gpg.private["ours"].encode(), capture_stdout=True, check=False
+    )
+    home, agent = node.stdout.split()
+    with trio.fail_after(60):
+        while await trio.Path(home.decode()).exists() or process_is_alive(int(agent)):
+            await trio.sleep(0.01)
+
+
+async def test_only_abandoned_keyrings_are_removed_at_a_start(tmp_path, monkeypatch):
+    monkeypatch.setattr(gpg_module, "MEMORY", str(tmp_path))
+    (abandoned := tmp_path / "raftmft-gpg-abandoned").mkdir()
+    (abandoned / "lock").write_text(".")
+    async with gpg_module.temporary_gpg("") as in_use:
+        gpg_module.remove_abandoned_keyrings()
+        assert list(tmp_path.iterdir()) == [in_use._home]
 
 
 async def test_the_test_of_an_action_checks_its_keys(gpg, tmp_path):
