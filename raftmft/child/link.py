@@ -54,6 +54,8 @@ class ChildLink:
         self._node = node
         self._sending = threading.Lock()
         self._received: queue.SimpleQueue[list[Any]] = queue.SimpleQueue()
+        self._answers: queue.SimpleQueue[list[Any]] = queue.SimpleQueue()
+        self._asking = threading.Lock()
         for one in (node, *sockets):
             one.setblocking(True)
         threading.Thread(target=self._read, daemon=True).start()
@@ -71,21 +73,27 @@ class ChildLink:
         """Waits for the node's next message."""
         return self._received.get()
 
+    def ask(self, question: str, *values: Any) -> list[Any]:
+        """Returns the node's answer and its error. Other threads may receive meanwhile."""
+        with self._asking:
+            self.send(ASK, question, *values)
+            return self._answers.get()[1:]
+
     def _read(self) -> NoReturn:
         """Reads ahead, to notice the end at once. The node sends only calls and answers, which bounds the queue."""
         try:
             stream = self._node.makefile("rb")
             while len(head := stream.read(LENGTH.size)) == LENGTH.size:
-                self._received.put(decode(stream.read(*LENGTH.unpack(head))))
+                message = decode(stream.read(*LENGTH.unpack(head)))
+                (self._answers if message[:1] == [ASK] else self._received).put(message)
         finally:
             os._exit(0)
 
 
 def ask(question: str, *values: Any) -> Any:
-    """Returns the node's answer to one of `Child.answers`. No other thread may be receiving. Raises RaftmftError."""
+    """Returns the node's answer to one of `Child.answers`. Raises RaftmftError."""
     assert _own is not None, "this is not a child process"
-    _own.send(ASK, question, *values)
-    answer, error = _own.receive()
+    answer, error = _own.ask(question, *values)
     if error:
         raise RaftmftError(error)
     return answer

@@ -8,11 +8,14 @@ The node first sends an order: a Task, and how to reach the server. The process 
     note TEXT       sets the progress that the node saves if this attempt fails
     checkpoint TEXT is a note that the node also tries to save now
     save TEXT       is answered once the progress is committed; otherwise the node kills the process
+    not ahead       says that the server does not let the process write ahead
     done TEXT       is the last note: the file is delivered
     end TEXT FAULT  ends the order. TEXT is the error or "", and FAULT says what has failed.
 
-After an error, the process has logged out and exits. Otherwise the node sends either another order for the same server
-and login, or an empty message, which the process answers with `end` when it has logged out.
+After an error, the process has logged out and exits. Otherwise the node may send `ahead FILES`, with the names and
+contents of temporary files to write beside the last target, and then another order for the same server and login.
+
+An empty message in place of an order or an answer makes the process log out, send `end`, and exit.
 """
 
 from __future__ import annotations
@@ -42,6 +45,9 @@ READ_BACK_SHARE = 1 / 6
 FIRST_CHECKPOINT_BYTES = 1 << 20
 CHECKPOINT_EVERY_S = 60
 MAX_PATH_CHARACTERS = 60
+MAX_FILES_AHEAD = 16
+MAX_CLEANUP_S = 4.0
+"""For removing the files that were written ahead, before the logout."""
 EMPTY_DIGEST = blake3().hexdigest()
 
 
@@ -101,12 +107,15 @@ class Task:
     """A rename that fails without a specific status is repeated after these pauses: a scanner may lock the file."""
     is_reused: bool = field(default=False, kw_only=True)
     """Whether the session has served an earlier task. If so, an error that is not final leads to a new session."""
+    next_target: str = field(default="", kw_only=True)
+    """The target of the task that is likely to follow, or ""."""
 
 
 class PushStage(StrEnum):
     """The stage that a push has reached."""
 
     NEW = "new"
+    AHEAD = "ahead"  # no attempt has begun, but the temporary file may have been written (work_ahead.py)
     CREATING = "creating"  # the real name was free, and the request to create it may have been sent
     WRITING = "writing"  # the file was opened, and CLOSE was not sent or was refused
     CLOSING = "closing"  # all writes were acknowledged, and CLOSE and RENAME may have been sent
@@ -138,14 +147,33 @@ def reason_of(error: Exception) -> str:
     return clipped(text).encode(errors="backslashreplace").decode()
 
 
-def serve(node: ChildLink, session: AsyncExitStack, deliver: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
+def progress_text(scope: str, progress: PushProgress) -> str:
+    """Returns the text that the node saves."""
+    return json.dumps([scope, asdict(progress)])
+
+
+def parsed_progress(text: str) -> PushProgress:
+    """Reverses `progress_text`, whatever the scope. An empty text is no progress."""
+    return PushProgress(**json.loads(text)[1]) if text else PushProgress()
+
+
+def serve(
+    node: ChildLink,
+    session: AsyncExitStack,
+    deliver: Callable[[dict[str, Any]], Awaitable[None]],
+    write_ahead: Callable[[str, bytes], None],
+) -> None:
     """Delivers the node's orders until one fails or the node has no more, and closes the session."""
 
     async def deliver_all() -> None:
         async with session:
             while message := await asyncio.to_thread(node.receive):
-                await deliver(message[0])
-                node.send("end", "", "")
+                if message[0] == "ahead":
+                    for name, content in message[1]:
+                        write_ahead(name, content)
+                else:
+                    await deliver(message[0])
+                    node.send("end", "", "")
 
     try:
         asyncio.run(deliver_all())
@@ -183,7 +211,18 @@ def vanished(backup: str) -> PushError:
 
 async def _ask(node: ChildLink, *request: str) -> bytes:
     node.send(*request)
-    return bytes((await asyncio.to_thread(node.receive))[0])
+    return _answer_in(await asyncio.to_thread(node.receive))
+
+
+def _ask_blocking(node: ChildLink, *request: str) -> bytes:
+    node.send(*request)
+    return _answer_in(node.receive())
+
+
+def _answer_in(message: list[Any]) -> bytes:
+    if not message:
+        raise PushError("the node has ended the attempt")
+    return bytes(message[0])
 
 
 class PushJournal:
@@ -208,6 +247,10 @@ class PushJournal:
         """Reports that the server answers. A reused session must not change anything before that."""
         self._node.send("alive")
 
+    def stop_working_ahead(self) -> None:
+        """Asks the node to send no further files ahead."""
+        self._node.send("not ahead")
+
     def note(self, progress: PushProgress) -> None:
         """Has the node save the progress if this attempt fails."""
         self._node.send("note", self._adopt(progress))
@@ -224,8 +267,7 @@ class PushJournal:
 
     def save_blocking(self, progress: PushProgress) -> None:
         """Like `save`, for a callback of a blocking client."""
-        self._node.send("save", self._adopt(progress))
-        self._node.receive()
+        _ask_blocking(self._node, "save", self._adopt(progress))
 
     def finish(self) -> None:
         """Reports that the file is delivered."""
@@ -233,7 +275,7 @@ class PushJournal:
 
     def _adopt(self, progress: PushProgress) -> str:
         self.progress = progress
-        return json.dumps([self._scope, asdict(progress)])
+        return progress_text(self._scope, progress)
 
 
 class PushSource:
@@ -282,10 +324,7 @@ class PushSource:
     def pieces_blocking(self) -> Iterator[bytes]:
         """Yields the content from its start, for a blocking client."""
         self._rewind()
-        while True:
-            self._node.send("read")
-            if not (piece := bytes(self._node.receive()[0])):
-                return
+        while piece := _ask_blocking(self._node, "read"):
             self._hash.update(piece)
             self.position += len(piece)
             yield piece

@@ -113,6 +113,16 @@ class EventOrder:
             ).fetchone()[0]
         )
 
+    def followers(self, event: Event, limit: int) -> list[int]:
+        """Returns the IDs of the first events that are blocked in this one's queue, in their order."""
+        kind, key = self._queue(event)
+        rows = self._state.db.execute(
+            f"SELECT id FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = 1 "
+            "ORDER BY sequence, id LIMIT ?",
+            (key, event.rule, limit),
+        )
+        return [number for (number,) in rows]
+
     def failed_before(self, event: Event) -> int:
         """For the event of a marker, returns the ID of a failed event of its data. Otherwise returns 0."""
         is_lane = self._queue(event)[0] is _LANE

@@ -14,7 +14,7 @@ import trio
 
 from raftmft.core.as2.messages import SENDING
 from raftmft.core.audit.kinds import ActionStep
-from raftmft.core.command import Verdict
+from raftmft.core.command import RELEASE_0_7, Verdict
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
@@ -48,6 +48,7 @@ from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import has_result
 from raftmft.features.rules.inspection import InspectionRunner, NotInspected, Read
 from raftmft.features.rules.private_results import PrivateResults, PrivateUnpacker
+from raftmft.features.rules.queued_pushes import QueuedPushes
 from raftmft.features.rules.unpacking import Unpacker, anonymous, check_rights
 from raftmft.features.transfers.service import Transfers
 from raftmft.immutable import immutable
@@ -92,6 +93,12 @@ def content_for_retry(machine: Machine, event: Event) -> Manifest:
     input_step = specs.inputs_of(rule.spec)[step]
     result = machine.events.with_result(event, input_step) if input_step else None
     return (event if result is None or is_discarded(result) else result).content
+
+
+def _key_of(file: Event, event: Event) -> str:
+    """Returns the idempotency key of an event's current step for one of its files."""
+    key = f"{file.facts['key']}-{event.record.key}"
+    return f"{key}-{file.item}" if file.item else key
 
 
 class Attempt:
@@ -192,9 +199,7 @@ class Attempt:
         if ENTRY in file.facts and self._name in FOR_EACH_FILE:
             self.label += ActionStep.entry_text(*file.facts[ENTRY])
             await self._check_rights(file, facts)
-        key = f"{file.facts['key']}-{self._event._replace(step=self._step - 1).record.key}" + f"-{file.item}" * bool(
-            file.item
-        )
+        key = _key_of(file, self._event._replace(step=self._step - 1))
         content = partial(self._content, file)
         is_listed = self._machine.events.files.first(self._event, self.input_step) is not None
         self._limit.deadline = trio.current_time() + duration_of(self._options["timeout"])
@@ -232,6 +237,7 @@ class Attempt:
                         connected=self.on_connected,
                         progressed=self.on_progress,
                         listed=self._listed if is_listed else None,
+                        queue=self._queue(),
                     ),
                 )
                 self._set_answer(answer or "")
@@ -247,6 +253,17 @@ class Attempt:
         if any(one.state == SENDING for one in self._machine.as2.messages.of_event(self._event.id)):
             error += ", so the outcome is unknown"
         raise Failed(f"{error}; find the cause, or increase timeout=", unavailable=True)
+
+    def _queue(self) -> QueuedPushes | None:
+        if (self._name, self._step) != ("push", 1) or self._machine.settings.level < RELEASE_0_7:
+            return None
+        return QueuedPushes(
+            self._machine,
+            self._services.epoch,
+            self._services.contents,
+            self._event,
+            lambda event: (_key_of(event, event), self._facts(event)),
+        )
 
     async def _unpack(self, archive: Event, facts: Facts) -> None:
         services = self._services

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import posixpath
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -23,7 +22,7 @@ from raftmft.node.egress import allowed_addresses, credential_programs
 from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.runtime import children
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.outbound.push_link import PushProgress, PushStage, shown
+from raftmft.outbound.push_link import PushStage, parsed_progress, shown
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.endpoint import BUCKETS, S3, SFTP, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
@@ -85,10 +84,6 @@ def server_of(options: Options, machine: Machine) -> Endpoint:
     )
 
 
-def _parsed(text: str) -> PushProgress:
-    return PushProgress(**json.loads(text)[1]) if text else PushProgress()
-
-
 class _Superseded(Failed):
     """The claim has ended the turn."""
 
@@ -108,7 +103,7 @@ async def push_in_order(
     place, or if an earlier attempt has reached that stage.
     """
     guard = _Guard(epoch, file, result, label, options, job)
-    stage = _parsed(job.progress).stage
+    stage = parsed_progress(job.progress).stage
     try:
         if stage == PushStage.CLOSING or (stage != PushStage.DELIVERED and guard.must_claim_first()):
             await guard.claim(is_sent=stage == PushStage.CLOSING)
@@ -148,7 +143,7 @@ class _Guard:
         replaces = is_yes(options, "overwrite")
         self.rival = claims.rival(file, place) if replaces and not claims.may_be_outdated(file, place) else None
         self._command = PushClaim(file.id, file.turn, file.member, place, replaces and not self.rival, label, result)
-        self.temporary = _parsed(job.progress).temporary
+        self.temporary = parsed_progress(job.progress).temporary
         self.has_claimed = False
         self._is_refused = False
 
@@ -161,7 +156,7 @@ class _Guard:
 
     async def save(self, text: str) -> None:
         """Replaces `ActionJob.save_progress`."""
-        progress = _parsed(text)
+        progress = parsed_progress(text)
         self.temporary = progress.temporary or self.temporary
         if progress.stage != PushStage.CLOSING:
             await self._job.save_progress(text)

@@ -89,9 +89,9 @@ class Child(trio.abc.AsyncResource):
             if message == [link.HEARTBEAT]:
                 continue
             try:
-                await self.send(await self.answers[message[1]](*message[2:]), "")
+                await self.send(link.ASK, await self.answers[message[1]](*message[2:]), "")
             except RaftmftError as error:
-                await self.send(None, str(error))
+                await self.send(link.ASK, None, str(error))
         return message
 
     async def _receive(self) -> list[Any]:

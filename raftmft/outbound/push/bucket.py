@@ -15,9 +15,11 @@ administrator can then have it sent again.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import itertools
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from raftmft.immutable import immutable
@@ -30,6 +32,7 @@ from raftmft.outbound.push.comparing import is_prefix
 from raftmft.outbound.push_link import PushError, PushJournal, PushProgress, PushSource, PushStage, Task, shown
 from raftmft.outbound.remote.base import FileError, RemoteError
 from raftmft.outbound.remote.objects import IF_ABSENT, NoAnswer, Objects, is_condition_false
+from raftmft.outbound.work_ahead import LookAhead
 
 MIN_PART_BYTES = 8 << 20
 MAX_PART_BYTES = 512 << 20
@@ -52,6 +55,13 @@ class _Existing:
     scope: str
 
 
+def look_ahead(objects: Objects) -> LookAhead[Response]:
+    """Returns a LookAhead that uses a second connection."""
+    thread = ThreadPoolExecutor(1)
+    loop = asyncio.get_running_loop()
+    return LookAhead(lambda target: loop.run_in_executor(thread, objects.request, "HEAD", objects.key_of(target)))
+
+
 class BucketDelivery:
     """One attempt at a task. It raises PushError or RemoteError."""
 
@@ -69,7 +79,7 @@ class BucketDelivery:
         """The number of requests that may have created the object."""
         objects.may_omit_conditions = True  # an earlier task may have changed it
 
-    async def deliver(self) -> None:
+    async def deliver(self, targets: LookAhead[Response]) -> None:
         """Delivers the file, or finishes what an earlier attempt began."""
         if problem := self._objects.name_problem(self._key):
             raise PushError(f"{shown(self._target)} {problem}; change to=", final=True)
@@ -89,8 +99,10 @@ class BucketDelivery:
             if progress.temporary:  # it may exist, if the key may not list its parts
                 self._objects.abort_upload(self._key, progress.temporary)
             raise push_link.unconfirmed(self._target)
+        head = await targets.take(self._target)
         # A PUT into a connection that was dropped while idle would count as sent but not confirmed.
-        existing = self._existing() if self._task.is_reused or not self._task.overwrite else None
+        existing = self._existing(head) if self._task.is_reused or not self._task.overwrite else None
+        targets.start(bytes.fromhex(self._task.next_target))
         if self._task.is_reused:
             self._journal.confirm_session()
         if existing and not self._task.overwrite:
@@ -119,9 +131,9 @@ class BucketDelivery:
         except FileError:  # the key may only write
             return None
 
-    def _existing(self) -> _Existing | None:
+    def _existing(self, head: Response | None = None) -> _Existing | None:
         """Returns None also if the key may not read. If-None-Match then protects the partner's object."""
-        response = self._objects.request("HEAD", self._key)
+        response = head or self._objects.request("HEAD", self._key)
         if response.status in (200, 404):
             self._journal.confirm_session()
         size = response.headers.get("Content-Length", "")

@@ -6,8 +6,9 @@ the size of the content or 0 if that is unknown. A relative target begins at the
 
 from __future__ import annotations
 
+import posixpath
 from contextlib import AsyncExitStack, closing
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import Any
 
 from raftmft.child.link import ChildLink
@@ -15,6 +16,7 @@ from raftmft.outbound.push_link import CredentialsRefused, PushError, PushJourna
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import FileError, LoginRefused, RemoteError
 from raftmft.outbound.remote.endpoint import DIRECTORY, FTPS, SFTP, Endpoint
+from raftmft.outbound.work_ahead import LookAhead
 
 
 class PushSession(AsyncExitStack):
@@ -27,6 +29,16 @@ class PushSession(AsyncExitStack):
         super().__init__()
         self._node = node
         self._client: Any = None
+        self._writer: Any = None
+        self._targets: LookAhead[Any]
+        self._directory = b""
+
+    def write_ahead(self, name: str, content: bytes) -> None:
+        """Starts writing a temporary file beside the target of the last task, which went by FTPS or SFTP."""
+        if self._writer:
+            self._writer.files.add(posixpath.join(self._directory, name.encode()), content)
+        else:
+            self._client.write_ahead(name, content)
 
     async def deliver(self, endpoint: Endpoint, task: Task, size: int) -> None:
         """Delivers a file. Raises PushError or RemoteError, after which the session must be closed."""
@@ -37,11 +49,15 @@ class PushSession(AsyncExitStack):
         if await journal.has_delivered(source):
             return journal.finish()
         if endpoint.kind == FTPS:
-            from raftmft.outbound.push.ftps import FtpsDelivery
+            from raftmft.outbound.push.ftps import FtpsDelivery, FtpsWriter
             from raftmft.outbound.remote.ftps import FtpsRemote
 
-            self._client = self._client or self.enter_context(closing(FtpsRemote(endpoint, lambda step, detail: None)))
-            await FtpsDelivery(self._client, task, source, journal).deliver()
+            if self._client is None:
+                self._client = self.enter_context(closing(FtpsRemote(endpoint, lambda step, detail: None)))
+                self._writer = self.enter_context(closing(FtpsWriter(endpoint, self._client)))
+                self.push_async_callback(self._writer.files.aclose)
+            self._directory = posixpath.dirname(bytes.fromhex(task.target))
+            await FtpsDelivery(self._client, task, source, journal).deliver_with(self._writer)
             journal.finish()
         elif endpoint.kind == DIRECTORY:
             from raftmft.outbound.push.directory import DirectoryDelivery, DirectoryStore
@@ -51,11 +67,13 @@ class PushSession(AsyncExitStack):
                 await DirectoryDelivery(store, task, source, journal).deliver()
                 journal.finish()
         else:
-            from raftmft.outbound.push.bucket import BucketDelivery
+            from raftmft.outbound.push.bucket import BucketDelivery, look_ahead
             from raftmft.outbound.remote.clients import objects_of
 
-            self._client = self._client or self.enter_context(closing(objects_of(endpoint)))
-            await BucketDelivery(self._client, task, size, source, journal).deliver()
+            if self._client is None:
+                self._client = self.enter_context(closing(objects_of(endpoint)))
+                self._targets = look_ahead(self._client)
+            await BucketDelivery(self._client, task, size, source, journal).deliver(self._targets)
             journal.finish()
 
     async def _deliver_by_sftp(self, endpoint: Endpoint, task: Task) -> None:
@@ -63,9 +81,12 @@ class PushSession(AsyncExitStack):
         from raftmft.outbound.sftp.link import Order
         from raftmft.outbound.sftp.main import SftpSession
 
-        target = checks.joined(checks.directory_of(endpoint), bytes.fromhex(task.target))
+        def whole(target: str) -> str:
+            return target and checks.joined(checks.directory_of(endpoint), bytes.fromhex(target)).hex()
+
+        task = replace(task, target=whole(task.target), next_target=whole(task.next_target))
         self._client = self._client or await self.enter_async_context(SftpSession(self._node, NAMES))
-        await self._client.deliver(Order(**asdict(login_of(endpoint)), **asdict(replace(task, target=target.hex()))))
+        await self._client.deliver(Order(**vars(login_of(endpoint)), **vars(task)))
 
 
 def main(node: ChildLink) -> None:
@@ -82,4 +103,4 @@ def main(node: ChildLink) -> None:
             raise (CredentialsRefused if isinstance(error, LoginRefused) else ServerError)(str(error)) from None
 
     session = PushSession(node)
-    serve(node, session, deliver)
+    serve(node, session, deliver, session.write_ahead)

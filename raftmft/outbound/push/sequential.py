@@ -109,8 +109,7 @@ class SequentialDelivery[StoreT: Store]:
         target = self._look_up_target()
         self._journal.confirm_session()
         await (self._deliver_by_rename(target) if self._task.temporary else self._deliver_in_place(target))
-        if self._has_backup:
-            self._remove(self._backup)
+        self._remove_backup()
 
     async def _deliver_by_rename(self, target: NameStatus) -> None:
         progress = self._journal.progress
@@ -302,6 +301,10 @@ class SequentialDelivery[StoreT: Store]:
                 f"{shown(self._target)}"
             ) from None
         self._has_backup = False
+
+    def _remove_backup(self) -> None:
+        if self._has_backup:
+            self._remove(self._backup)
 
     def _look_up(self, path: bytes) -> NameStatus:
         with suppress(FileError):

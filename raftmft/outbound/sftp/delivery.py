@@ -18,6 +18,7 @@ import asyncssh
 
 from raftmft.outbound import push_link
 from raftmft.outbound.push_link import PushError, PushJournal, PushProgress, PushSource, PushStage, shown
+from raftmft.outbound.sftp.ahead import SftpAhead
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.transfer import (
     DISCONNECTED,
@@ -42,8 +43,11 @@ def _reason(error: asyncssh.SFTPError) -> str:
 class Delivery:
     """One SFTP session's work on an order. Its methods raise PushError, CannotResume and asyncssh's errors."""
 
-    def __init__(self, sftp: asyncssh.SFTPClient, order: Order, source: PushSource, journal: PushJournal) -> None:
+    def __init__(
+        self, sftp: asyncssh.SFTPClient, ahead: SftpAhead, order: Order, source: PushSource, journal: PushJournal
+    ) -> None:
         self._sftp = sftp
+        self._ahead = ahead
         self._order = order
         self._source = source
         self._journal = journal
@@ -55,6 +59,9 @@ class Delivery:
 
     async def deliver(self) -> None:
         """Delivers the file, or finishes what an earlier attempt began."""
+        if self._journal.progress.stage == PushStage.AHEAD and await self._deliver_written_file():
+            return
+        await self._ahead.files.wait_for_writes()
         was_closed = await self._transfer.check_progress()
         order = self._order
         temporary = self._beside(self._journal.progress.temporary or order.temporary) if order.temporary else b""
@@ -85,6 +92,27 @@ class Delivery:
         else:
             await self._write_in_place(may_replace=True, replaced="")
         await self._remove_backup()
+
+    async def _deliver_written_file(self) -> bool:
+        """Renames the file that was written ahead. If that needs any decision, it removes it and returns False."""
+        order = self._order
+        temporary = self._beside(self._journal.progress.temporary)
+        if written := await self._ahead.files.take(temporary, self._journal):
+            target = await self._ahead.targets.take(self._target)
+            target = target or await look_up(self._sftp, self._target, strict=not order.overwrite)
+            self._journal.confirm_session()
+            if not target.present or (order.overwrite and not target.is_directory):
+                await self._journal.save(replace(written, replaced=target.version))
+                await asyncio.gather(self._rename(temporary), self._look_ahead())
+                await self._remove_backup()
+                return True
+        await refusal_of(self._sftp.remove(temporary))
+        self._journal.note(PushProgress())
+        return False
+
+    async def _look_ahead(self) -> None:
+        """It is a task, so that its request follows the rename."""
+        self._ahead.targets.start(bytes.fromhex(self._order.next_target))
 
     async def _look_up_any(self, path: bytes) -> StatResult:
         return await look_up(self._sftp, path) if path else StatResult(absent=True)

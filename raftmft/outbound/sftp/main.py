@@ -5,6 +5,7 @@ outbound/push_link.py describes its messages.
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 
@@ -12,6 +13,7 @@ import asyncssh
 
 from raftmft.child.link import ChildLink
 from raftmft.outbound.push_link import PushError, PushJournal, PushSource, ServerError, reason_of, serve, shown
+from raftmft.outbound.sftp.ahead import SftpAhead
 from raftmft.outbound.sftp.delivery import Delivery
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import PUSH_NAMES, OptionNames, log_in
@@ -27,6 +29,12 @@ class SftpSession(AsyncExitStack):
         self._node = node
         self._names = names
         self._sftp: asyncssh.SFTPClient | None = None
+        self._ahead: SftpAhead
+        self._directory = b""
+
+    def write_ahead(self, name: str, content: bytes) -> None:
+        """Starts writing a temporary file beside the target of the last order."""
+        self._ahead.files.add(posixpath.join(self._directory, name.encode()), content)
 
     async def deliver(self, order: Order) -> None:
         """Carries out an order. Raises PushError, after which the session must be closed."""
@@ -36,8 +44,11 @@ class SftpSession(AsyncExitStack):
         async def run(work: Callable[[Delivery], Awaitable[None]]) -> None:
             if self._sftp is None:
                 self._sftp = await start_sftp(await self.enter_async_context(await log_in(order, self._names)))
+                self._ahead = SftpAhead(self._sftp)
+                self.push_async_callback(self._ahead.files.aclose)
+            self._directory = posixpath.dirname(bytes.fromhex(order.target))
             try:
-                await work(Delivery(self._sftp, order, source, journal))
+                await work(Delivery(self._sftp, self._ahead, order, source, journal))
             except (*DISCONNECTED, asyncssh.ConnectionLost, ConnectionError):
                 raise ServerError("the connection was lost; the next attempt resumes the push") from None
             except asyncssh.SFTPError as error:
@@ -62,4 +73,4 @@ class SftpSession(AsyncExitStack):
 def main(node: ChildLink) -> None:
     """Carries out the orders that the node sends."""
     session = SftpSession(node, PUSH_NAMES)
-    serve(node, session, lambda order: session.deliver(Order(**order)))
+    serve(node, session, lambda order: session.deliver(Order(**order)), session.write_ahead)

@@ -78,6 +78,13 @@ async def refusal_of(request: Awaitable[object]) -> asyncssh.SFTPError | None:
     return None
 
 
+async def close_file(file: asyncssh.SFTPClientFile) -> None:
+    """Returns only if the server has acknowledged CLOSE."""
+    if not file._handler._writer:  # asyncssh would report success without sending CLOSE
+        raise asyncssh.SFTPConnectionLost("Connection closed")
+    await file.close()
+
+
 async def look_up(sftp: asyncssh.SFTPClient, path: bytes, *, strict: bool = False) -> StatResult:
     """Sends a STAT. If `strict`, an error that may be temporary is raised."""
     try:
@@ -249,9 +256,7 @@ class Transfer:
         async def sync_and_close() -> None:
             with suppress(asyncssh.SFTPOpUnsupported):
                 await sync
-            if not file._handler._writer:  # asyncssh would report success without sending CLOSE
-                raise asyncssh.SFTPConnectionLost("Connection closed")
-            await file.close()
+            await close_file(file)
 
         sync = asyncio.create_task(file.fsync())  # during the commit; CLOSE waits for both
         written = self._journal.progress

@@ -109,3 +109,12 @@ def test_a_password_expires_after_its_reviews(r):
         assert r.ok(c.PasswordsReview(("ann", "bob"), MEMBER)) == {"postponed": False}
         r.now_ms += 5 * DAY_MS
     assert r.machine._db.execute("SELECT 1 FROM audit WHERE target = 'password of ann expired'").fetchone()
+
+
+def test_a_reservation_never_replaces_the_progress_of_a_push(r):
+    r.rule(folders=["f"], actions=[{"line": "push"}])
+    for name in ("f/a", "f/b"):
+        r.put(r.ann, name, 1)
+    r.ok(c.EventProgress(1, 0, "push closing"))
+    assert r.ok(c.PushesReserve((1, 2, 3), ("push ahead",) * 3)) == {"events": [2]}
+    assert [r.machine.events.get(number).progress for number in (1, 2)] == ["push closing", "push ahead"]

@@ -79,6 +79,7 @@ FULL: dict[type[c.Command], c.Command] = {
         c.PushClaim(1, 2, "id-n1", bytes(16), True, "push", 0, "half", True, ".part"),
         c.EventSkip(1, 2),
         c.PushConfirm(1, 2, 0, "admin"),
+        c.PushesReserve((1, 2), ("push a", "push b")),
         c.PlanStartStaged("p", 2, 9, "root"),
         c.PlanStart("p", 1, b"[]", "root"),
         c.PlanStep("p", True),

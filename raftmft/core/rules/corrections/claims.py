@@ -18,7 +18,7 @@ from raftmft.core.command import Handlers
 from raftmft.core.outcome import Code
 from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventAttempt, EventProgress, EventRetry
-from raftmft.core.rules.corrections.commands import PushClaim, PushConfirm
+from raftmft.core.rules.corrections.commands import PushClaim, PushConfirm, PushesReserve
 from raftmft.core.rules.corrections.deliveries import DELIVERED, SENT, WRITING, DeliveryRecord
 from raftmft.core.rules.corrections.skips import FORCE, TOO_OLD, Skips
 from raftmft.core.rules.events import DONE, FAILED, WAITING, Event, Events
@@ -26,7 +26,7 @@ from raftmft.core.state import Refuse, State
 
 
 class Claims:
-    """Applies PushClaim and PushConfirm. A `file` is an event with the file that it pushes."""
+    """Applies PushClaim, PushConfirm and PushesReserve. A `file` is an event with the file that it pushes."""
 
     def __init__(self, state: State, events: Events, attempts: EventAttempts, skips: Skips) -> None:
         self._state = state
@@ -34,7 +34,7 @@ class Claims:
         self._attempts = attempts
         self._skips = skips
         self._deliveries = skips.deliveries
-        self.handlers: Handlers = {PushClaim: self._claim, PushConfirm: self._confirm}
+        self.handlers: Handlers = {PushClaim: self._claim, PushConfirm: self._confirm, PushesReserve: self._reserve}
         attempts.on_report = self._deliveries.end_attempt
 
     def holder(self, file: Event, place: bytes) -> Event | None:
@@ -104,6 +104,15 @@ class Claims:
         if not self._events.follow_rules:  # otherwise, the rest follows the current rule anyway
             self._events.retry(EventRetry((event.id,), actor=command.actor))
         return {"events": 1}
+
+    def _reserve(self, command: PushesReserve) -> dict[str, Any]:
+        reserved = []
+        for number, progress in zip(command.events, command.progress, strict=False):
+            event = self._events.get(number)
+            if event and event.state == WAITING and not (event.turn or event.progress):
+                self._events.save_progress(EventProgress(number, event.turn, progress))
+                reserved.append(number)
+        return {"events": reserved}
 
     def _obstacle(self, file: Event, command: PushClaim, records: list[DeliveryRecord]) -> tuple[str, bool] | None:
         """Returns why the push cannot go on, and whether waiting is futile."""

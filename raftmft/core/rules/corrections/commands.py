@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Command, command
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, Command, command
 
 
 @command(900, RELEASE_0_5)
@@ -47,3 +47,13 @@ class PushConfirm(Command):
     turn: int
     result: int
     actor: str
+
+
+@command(1375, RELEASE_0_7)
+class PushesReserve(Command):
+    """Saves a `progress` for each of these events that has never run, and has none. It names the temporary file that
+    is written before the event's turn. Value: {"events": the IDs of those events}.
+    """
+
+    events: tuple[int, ...]
+    progress: tuple[str, ...]

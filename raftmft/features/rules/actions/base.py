@@ -9,7 +9,7 @@ import shlex
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Protocol
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.file_lists import BATCH_FACTS, SUBDIRECTORY
@@ -110,6 +110,16 @@ def _no_warnings(_options: Options) -> list[str]:
     return []
 
 
+class ActionQueue(Protocol):
+    """The events that wait for a running action, and will then perform the same one."""
+
+    def jobs(self, running: ActionJob, limit: int) -> Iterator[ActionJob]:
+        """Yields the next ones in their order. Only their key, facts, content and progress are their own."""
+
+    async def save_progress(self, texts: Mapping[str, str]) -> set[str]:
+        """Commits the first progress of jobs by their keys, and returns those that had none. Raises RaftmftError."""
+
+
 @immutable
 class ActionJob:
     """The input of one attempt at one action.
@@ -152,6 +162,7 @@ class ActionJob:
 
     connected: Callable[[], None] = lambda: None
     progressed: Callable[[], None] = lambda: None
+    queue: ActionQueue | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,16 +17,18 @@ import re
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, ExitStack, aclosing, suppress
 from dataclasses import asdict, fields
+from functools import partial
 from typing import Any
 
 import trio
 
 from raftmft.core.names import bytes_of, text_of
 from raftmft.core.options import HOSTS_KEY
+from raftmft.core.rules.destinations.names import CONNECTION as CONNECTION_PREFIX
 from raftmft.core.rules.file_lists import SUBDIRECTORY
 from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
-from raftmft.features.rules.actions import push_pool
+from raftmft.features.rules.actions import push_ahead, push_pool
 from raftmft.features.rules.actions.base import (
     ActionJob,
     ActionKind,
@@ -44,8 +46,8 @@ from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, I
 from raftmft.node.egress import allowed_addresses, credential_programs, proxies
 from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.runtime import children
-from raftmft.outbound.push_link import Fault
-from raftmft.outbound.remote.endpoint import AS2, BUCKETS, DIRECTORY, SFTP, Endpoint
+from raftmft.outbound.push_link import Fault, PushStage, parsed_progress
+from raftmft.outbound.remote.endpoint import AS2, BUCKETS, DIRECTORY, FTPS, SFTP, Endpoint
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
@@ -115,9 +117,13 @@ def _describe(options: Options, facts: Facts) -> str:
 
 
 class _Link:
-    """Serves the requests of the push process, which outbound/push_link.py describes."""
+    """Serves the requests of the push process, which outbound/push_link.py describes.
 
-    def __init__(self, job: ActionJob) -> None:
+    `work_ahead` is called with a process that has delivered the file.
+    """
+
+    def __init__(self, job: ActionJob, work_ahead: Callable[[push_pool.Pusher], Awaitable[None]]) -> None:
+        self._work_ahead = work_ahead
         self.is_delivered = False
         self._logging_in = ExitStack()
         self._job = job
@@ -136,12 +142,15 @@ class _Link:
         child.on_wait = self._job.progressed
         reason = "the server does not answer"
         fault = str(Fault.SERVER)
+        pusher.ahead.pop(str(order["scope"]), None)
+        order = order | {"progress": self._latest, "next_target": push_ahead.next_target(pusher, str(order["target"]))}
         async with AsyncExitStack() as unless_released:
-            unless_released.push_async_exit(child)
+            unless_released.push_async_callback(pusher.abort)
             with trio.move_on_after(first_answer_s) as first_answer:
-                await child.send(order | {"progress": self._latest})
-                reason, fault = await self._serve(child, first_answer)
+                await child.send(order)
+                reason, fault = await self._serve(pusher, first_answer)
             if not fault:
+                await self._work_ahead(pusher)
                 unless_released.pop_all()
                 await push_pool.current().release(pusher)
         return reason, fault
@@ -166,7 +175,8 @@ class _Link:
                 shared.failed_s = trio.current_time()
             return reason, fault
 
-    async def _serve(self, child: children.Child, first_answer: trio.CancelScope) -> tuple[str, str]:
+    async def _serve(self, pusher: push_pool.Pusher, first_answer: trio.CancelScope) -> tuple[str, str]:
+        child = pusher.child
         while True:
             async with aclosing(self._job.content()) as content:
                 while (request := await child.receive()) != ["rewind"]:
@@ -177,6 +187,8 @@ class _Link:
                             first_answer.deadline = math.inf
                             self._logging_in.close()
                             self._job.connected()
+                        case ["not ahead"]:
+                            push_pool.current().pause_working_ahead(pusher.account)
                         case ["read"]:
                             await child.send(await _next_piece(content))
                         case ["save", progress]:
@@ -216,8 +228,12 @@ def _hashed(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:24]
 
 
-def _placement(options: Options, job: ActionJob, server: list[object], path: bytes) -> dict[str, object]:
-    """Returns the fields that both kinds of order have. Saved progress applies only to the same `server`."""
+def _placement(options: Options, endpoint: Endpoint | None, job: ActionJob) -> dict[str, Any]:
+    """Returns the fields that both kinds of order have. Saved progress applies only to the same server."""
+    server = endpoint.place if endpoint else [*allowed_addresses.server_of(options["server"], 22), options["user"]]
+    path = remote_path(options["to"], job.facts)
+    if endpoint and endpoint.kind in BUCKETS:
+        path = path.removeprefix(b"./")  # it guards a leading ~, which means nothing in a key
     target = path.hex()
     is_temporary = is_yes(options, "temporary")
     scope = _hashed(json.dumps([job.key, *server, target, is_temporary]))
@@ -237,7 +253,7 @@ async def _order(options: Options, job: ActionJob) -> dict[str, object]:
     host, port = allowed_addresses.server_of(options["server"], 22)
     route = await proxies.route(job.machine, job.settings, host, port)
     return {
-        **_placement(options, job, [host, port, options["user"]], remote_path(options["to"], job.facts)),
+        **_placement(options, None, job),
         "addresses": route.addresses,
         "proxy": route.proxy,
         "host": host,
@@ -250,10 +266,7 @@ async def _order(options: Options, job: ActionJob) -> dict[str, object]:
 
 def _connection_order(options: Options, job: ActionJob, endpoint: Endpoint) -> dict[str, object]:
     """Returns the order for outbound/push/main.py."""
-    path = remote_path(options["to"], job.facts)
-    if endpoint.kind in BUCKETS:
-        path = path.removeprefix(b"./")  # it guards a leading ~, which means nothing in a key
-    return {**_placement(options, job, endpoint.place, path), "endpoint": asdict(endpoint), "size": job.facts["size"]}
+    return {**_placement(options, endpoint, job), "endpoint": asdict(endpoint), "size": job.facts["size"]}
 
 
 async def _start(endpoint: Endpoint | None) -> children.Child:
@@ -275,17 +288,35 @@ def _account_and_key(job: ActionJob, endpoint: Endpoint | None, order: dict[str,
     return key if kind in (*BUCKETS, DIRECTORY) else f"{login['user']}@{login['host']}:{login['port']}", key
 
 
-async def _deliver(link: _Link, job: ActionJob, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
+async def _work_ahead(options: Options, job: ActionJob, endpoint: Endpoint | None, pusher: push_pool.Pusher) -> None:
+    """Only SFTP needs no further connection for this. The others must not take one that a delivery may need."""
+    pool = push_pool.current()
+    kind = endpoint.kind if endpoint else SFTP
+    if job.queue is None or kind == DIRECTORY or not pool.may_work_ahead(pusher.account):
+        return
+    if kind != SFTP and job.machine.events.destinations.limit(CONNECTION_PREFIX + options["connection"]):
+        return
+    if kind == FTPS and pool.running[pusher.account] > 1:
+        return
+    if kind in BUCKETS or is_yes(options, "temporary"):
+        await push_ahead.work_ahead(pusher, job, partial(_placement, options, endpoint), kind in BUCKETS)
+
+
+async def _deliver(
+    link: _Link, job: ActionJob, endpoint: Endpoint | None, order: dict[str, object], account: str, key: str
+) -> tuple[str, str]:
     """Like `_Link.run`, with a kept process or a new one."""
 
     async def start() -> push_pool.Pusher:
         return push_pool.Pusher(account, key, await _start(endpoint))
 
     pool = push_pool.current()
-    account, key = _account_and_key(job, endpoint, order)
+    scope = str(order["scope"])
     is_mount = endpoint is not None and endpoint.kind == DIRECTORY  # a second process would only hang as well
-    is_resumed = str(order["scope"]) in job.progress  # a session at its limit could hide what the last attempt left
-    kept = pool.take(account)
+    is_resumed = scope in job.progress  # a session at its limit could hide what the last attempt left
+    if is_resumed and job.queue:  # otherwise a changed rule may push other content than was written ahead
+        is_resumed = parsed_progress(job.progress).stage != PushStage.AHEAD
+    kept = pool.take(account, scope)
     if kept and (kept.key != key or is_resumed):
         await kept.log_out()
     elif kept:
@@ -295,7 +326,8 @@ async def _deliver(link: _Link, job: ActionJob, endpoint: Endpoint | None, order
             if is_mount:
                 return await link.run(kept, order)
             job.connected()
-            reason, fault = await link.run(kept, order | {"is_reused": True}, pool.first_answer_s)
+            first_answer_s = math.inf if kept.ahead else pool.first_answer_s  # its writes may fill a slow line
+            reason, fault = await link.run(kept, order | {"is_reused": True}, first_answer_s)
             if link.is_delivered or fault in (Fault.FINAL, Fault.LOGIN):
                 return reason, fault
         await link.save_for_next_attempt()
@@ -305,21 +337,28 @@ async def _deliver(link: _Link, job: ActionJob, endpoint: Endpoint | None, order
 
 
 async def _perform(options: Options, job: ActionJob) -> str:
-    link = _Link(job)
     try:
         endpoint = await job.endpoint(options["connection"]) if options["connection"] else None
         order = _connection_order(options, job, endpoint) if endpoint else await _order(options, job)
     except Failed as failure:
         failure.unavailable = not failure.final  # the server has no allowed address, or the mount is missing
         raise
+    link = _Link(job, partial(_work_ahead, options, job, endpoint))
+    account, key = _account_and_key(job, endpoint, order)
+    running = push_pool.current().running
+    running[account] += 1
     try:
-        reason, fault = await _deliver(link, job, endpoint, order)
+        reason, fault = await _deliver(link, job, endpoint, order, account, key)
     except children.ChildFailed as error:
         reason = str(error)
         fault = Fault.FILE
     except BaseException:
         await link.save_for_next_attempt()
         raise
+    finally:
+        running[account] -= 1
+        if not running[account]:
+            del running[account]
     if link.is_delivered:
         job.connected()
         return f"stored as {_stored_as(remote_path(options['to'], job.facts), endpoint)}"

@@ -7,6 +7,7 @@ change it is replaced, or expires. Both time limits exist because some partners 
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from raftmft.node.runtime import children
+from raftmft.outbound.push_link import MAX_CLEANUP_S
 
 MAX_IDLE_PROCESSES = 32
 """The most sessions that a member keeps open for further pushes. Each has its own process."""
@@ -23,6 +25,19 @@ MAX_AGE_S = 15 * 60.0
 MAX_FIRST_ANSWER_S = 3.0
 """A kept connection that is silent for this long is replaced. On a slow server, that costs only a login."""
 MAX_LOGOUT_S = 2.0
+MAX_AHEAD_S = 60.0
+"""A file that was written ahead and is not used in this time may never be, so a logout removes it."""
+AHEAD_PAUSE_S = 5 * 60.0
+"""How long an account gets one file at a time after working ahead was in vain. Its server may not tolerate that."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedFile:
+    """A file for which a process works ahead (push_ahead.py). `target` is in hex, and `size` is what it was sent."""
+
+    target: str
+    size: int
+    since_s: float = field(default_factory=trio.current_time)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -33,12 +48,24 @@ class Pusher:
     key: str
     child: children.Child
     started_s: float = field(default_factory=trio.current_time)
+    ahead: dict[str, QueuedFile] = field(default_factory=dict)
+    """By scope, in the order of their queue."""
 
     async def log_out(self) -> None:
-        """Ends the session of an idle process properly, and then the process. It works in a cancelled task."""
+        """Ends the session properly, and then the process. It works in a cancelled task."""
+        limit_s = MAX_LOGOUT_S
+        if self.ahead:
+            limit_s += MAX_CLEANUP_S
+            current().pause_working_ahead(self.account)
         async with self.child:
-            with trio.move_on_after(MAX_LOGOUT_S, shield=True), suppress(children.ChildFailed):
-                await self.child.ask()
+            with trio.move_on_after(limit_s, shield=True), suppress(children.ChildFailed):
+                await self.child.send()
+                while True:  # until it exits
+                    await self.child.receive()
+
+    async def abort(self) -> None:
+        """Ends a process in the middle of an order. It may first remove the files that it has written ahead."""
+        await (self.log_out() if self.ahead else self.child.aclose())
 
 
 @dataclass
@@ -60,21 +87,37 @@ class PushPool:
     first_answer_s: float
     reconnections: WeakValueDictionary[str, Reconnection] = field(default_factory=WeakValueDictionary)
     """By key, while a push uses a kept process."""
+    running: Counter[str] = field(default_factory=Counter)
+    """The number of pushes in progress, by account."""
+    _works_ahead_from_s: dict[str, float] = field(default_factory=dict)
     _idle: dict[Pusher, trio.Event] = field(default_factory=dict)
     """Each event is set when its process is taken."""
 
-    def take(self, account: str) -> Pusher | None:
-        """Removes and returns the process that was used last, so that surplus ones expire."""
-        if pusher := next((one for one in reversed(self._idle) if one.account == account), None):
+    def take(self, account: str, scope: str = "") -> Pusher | None:
+        """Removes and returns the process that has worked ahead for this push, or else preferably one that has not
+        worked for another. Among equals, it is the one that was used last, so that surplus ones expire.
+        """
+        idle = (one for one in reversed(self._idle) if one.account == account)
+        if pusher := max(idle, key=lambda one: (scope in one.ahead, not one.ahead), default=None):
             self._idle.pop(pusher).set()
         return pusher
 
     async def release(self, pusher: Pusher) -> None:
         """Keeps a process that has delivered its file, or ends it. It raises nothing, even in a cancelled task."""
-        if len(self._idle) >= self.max_idle or trio.current_time() >= pusher.started_s + self.age_s:
+        now_s = trio.current_time()
+        has_unused_file = any(now_s >= file.since_s + MAX_AHEAD_S for file in pusher.ahead.values())
+        if len(self._idle) >= self.max_idle or now_s >= pusher.started_s + self.age_s or has_unused_file:
             return await pusher.log_out()
         self._idle[pusher] = trio.Event()
         trio.lowlevel.spawn_system_task(self._expire, pusher, self._idle[pusher])
+
+    def may_work_ahead(self, account: str) -> bool:
+        """Whether no pause applies."""
+        return trio.current_time() >= self._works_ahead_from_s.get(account, -math.inf)
+
+    def pause_working_ahead(self, account: str) -> None:
+        """See AHEAD_PAUSE_S."""
+        self._works_ahead_from_s[account] = trio.current_time() + AHEAD_PAUSE_S
 
     @asynccontextmanager
     async def borrowed(self, account: str, module: str, imports: Sequence[str]) -> AsyncIterator[children.Child]:
