@@ -212,7 +212,7 @@ class SftpRemote:
     async def _log_in(self) -> asyncssh.SSHClientConnection:
         endpoint = self._endpoint
         try:
-            return await log_in(login_of(endpoint), NAMES, dial=self._dial, on_verified=self._verified, is_fast=True)
+            return await log_in(login_of(endpoint), NAMES, dial=self._dial, on_verified=self._verified)
         except UnknownHostKey as error:
             self._on_passed(ConnectionStep.HANDSHAKE, "the server uses SSH")
             text = (

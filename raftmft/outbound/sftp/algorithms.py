@@ -67,14 +67,16 @@ def allowed(*, ssh_rsa: bool = False, legacy: bool = False) -> Algorithms:
     )
 
 
-def connect_options(algorithms: Algorithms, *, is_fast: bool) -> dict[str, Any]:
+def connect_options(algorithms: Algorithms) -> dict[str, Any]:
     """Returns the options of asyncssh.connect, except the host key algorithms.
 
-    `is_fast` prefers AES-GCM, because asyncssh's default, ChaCha20, needs several times the CPU.
+    It prefers AES-GCM, because asyncssh's default, ChaCha20, needs several times the CPU.
     """
-    options = {"kex_algs": algorithms.key_exchanges, "encryption_algs": algorithms.ciphers, "mac_algs": algorithms.macs}
-    if is_fast:
-        options |= {"encryption_algs": [*_FAST_CIPHERS, *algorithms.ciphers], "compression_algs": ["none"]}
+    options: dict[str, Any] = {
+        "kex_algs": algorithms.key_exchanges,
+        "encryption_algs": [*_FAST_CIPHERS, *algorithms.ciphers],
+        "mac_algs": algorithms.macs,
+    }
     if old_signatures := [name for name in (SHA1_RSA, DSA) if name in algorithms.host_keys]:
         options["pubkey_signature_algs"] = "+" + ",".join(old_signatures)
     return options

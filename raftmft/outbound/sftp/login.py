@@ -138,13 +138,12 @@ async def log_in(
     *,
     dial: Callable[[Login], socket.socket] = _dial,
     on_verified: OnVerified | None = None,
-    is_fast: bool = False,
 ) -> asyncssh.SSHClientConnection:
     """Connects to a server that has a pinned host key. Raises ServerError, asyncssh.Error or OSError.
 
     A fingerprint does not say which of a server's keys it belongs to, so one key type after another is requested.
     If the group exchange yields no acceptable group, the server's other key exchanges are tried.
-    `on_verified` is called between the check of the host key and the login. `is_fast` prefers cheap ciphers.
+    `on_verified` is called between the check of the host key and the login.
     """
     try:
         known = [asyncssh.import_public_key(pin) for pin in login.pins if not pin.startswith("SHA256:")]
@@ -178,7 +177,7 @@ async def log_in(
                 login_timeout=MAX_SILENCE_S,
                 keepalive_interval=MAX_SILENCE_S,
                 utf8_decode_errors=tolerance.DECODE_ERRORS,
-                **algorithms.connect_options(allowed, is_fast=is_fast),
+                **algorithms.connect_options(allowed),
             )
         except asyncssh.PermissionDenied:
             raise CredentialsRefused(

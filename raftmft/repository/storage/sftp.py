@@ -277,7 +277,7 @@ class SftpStorage:
 
 async def _log_in(login: Login) -> asyncssh.SSHClientConnection:
     try:
-        return await log_in(login, _NAMES, is_fast=True)
+        return await log_in(login, _NAMES)
     except CredentialsRefused as error:
         raise PermanentError(str(error), FailureCondition.LOGIN_REFUSED) from None
     except PushError as error:

@@ -13,7 +13,6 @@ import hashlib
 import json
 import math
 import posixpath
-import re
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, ExitStack, aclosing, suppress
 from dataclasses import asdict, fields
@@ -70,7 +69,7 @@ def remote_path(template: str, facts: Facts) -> bytes:
     Only {{path}}, {{file}} and {{before}} can insert slashes. No fact can lead to a parent directory, to the root or to
     another user's home.
     """
-    names = {name: re.sub(r"[/\\]", "_", str(value)) for name, value in facts.items()}
+    names = {name: str(value).replace("/", "_").replace("\\", "_") for name, value in facts.items()}
     names |= {name: facts[name] for name in ("path", "file", "before", "name", "stem", "sent_name")}
     names[SUBDIRECTORY] = facts.get(SUBDIRECTORY, "")
     path = bytes_of(fill(with_file_name(template, facts), names, lambda text: text or "_"))
