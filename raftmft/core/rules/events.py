@@ -77,9 +77,10 @@ _encode = json.JSONEncoder(sort_keys=True).encode
 class Events:
     """Stores the events and applies their commands.
 
-    `stirred` collects the (member, rule) pairs that may have new work. The node reads and clears it. `on_retry` is
-    called for each event of an EventRetry before it is changed, with the state that a retry gives it. `on_built_in`
-    is called after each turn of an event of a built-in rule, with its new state or DROPPED, and its error.
+    `stirred` collects the (member, rule) pairs that may have new work. The rule is "" for a new event that is blocked.
+    The node reads and clears the set. `on_retry` is called for each event of an EventRetry before it is changed, with
+    the state that a retry gives it. `on_built_in` is called after each turn of an event of a built-in rule, with its
+    new state or DROPPED, and its error.
     """
 
     def __init__(
@@ -351,7 +352,7 @@ class Events:
             rows,
         )
         self._count(rule.name, waiting=len(rows))
-        self.stirred.add((columns["member"], rule.name))
+        self.stirred.add((columns["member"], "" if position else rule.name))
         if position and (added := self.get(first)) is not None:
             self.order.update(added)
         for number in range(first, first + len(rows)) if is_recorded else ():

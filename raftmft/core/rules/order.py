@@ -202,7 +202,7 @@ class EventOrder:
     def _unblock(self, event: Event, member: str) -> None:
         if event.blocked:
             self._state.db.execute("UPDATE events SET blocked = 0, member = ? WHERE id = ?", (member, event.id))
-        self._stirred.add((member, event.rule))
+            self._stirred.add((member, event.rule))
 
     def _queue(self, event: Event) -> tuple[_Kind, int | str]:
         return (_LANE, event.lane) if event.lane and self.is_by_sender(event.rule) else (_SESSION, event.session)

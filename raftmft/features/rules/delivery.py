@@ -28,6 +28,7 @@ from raftmft.features.rules.dispatcher import Dispatcher, Slot
 from raftmft.features.rules.failover import EventFailover
 from raftmft.features.rules.mail_attempt import MessageAttempt
 from raftmft.features.rules.mdn_attempt import MdnAttempt
+from raftmft.features.rules.series import EventSeries
 from raftmft.logs.lines import fields
 from raftmft.node.egress.answers import sanitized, without_secrets
 from raftmft.node.egress.errors import Failed
@@ -72,6 +73,7 @@ class Delivery:
         self.look_every_s = look_every_s
         self._hand_over = hand_over
         self._dispatcher = Dispatcher(me, state, services.epoch, self._deliver, available)
+        self._series = EventSeries(services)
         self.on_silent: Callable[[set[str]], None] = lambda names: None
         """Gets the destinations at which a push has made no progress for SILENT_S."""
         self._failover = EventFailover(me, state.machine, services.epoch, failover) if failover else None
@@ -85,6 +87,7 @@ class Delivery:
     async def _deliver(self, slot: Slot) -> None:
         event = slot.event
         try:
+            self._dispatcher.reserve(slot, await self._series.followers(event))
             await self._epoch.barrier()
             if (
                 self._machine.events.get(event.id) == event
@@ -93,6 +96,7 @@ class Delivery:
                 and self._dispatcher.confirm(slot)
             ):
                 await self._perform(slot)
+                await self._series.finish(event, slot.followers)
         except RaftmftError:
             await trio.sleep(self.look_every_s)
         except Exception as error:

@@ -59,6 +59,7 @@ class Slot:
     failure: Exception | None = None
     concerns_only_user: bool = False
     progressed_at: float = math.inf
+    followers: Sequence[int] = ()
 
     def progressed(self) -> None:
         """Implements `ActionJob.progressed`."""
@@ -160,6 +161,11 @@ class Dispatcher:
             and not one.holds(slot.target.subject, now_ms())
             and (slot.capacity == "probe" or not one.is_down_for(slot.target.subject))
         )
+
+    def reserve(self, slot: Slot, followers: Sequence[int]) -> None:
+        """Keeps further events from starting until the slot is free, because it is going to perform them."""
+        slot.followers = [number for number in followers if number not in self._busy]
+        self._busy |= dict.fromkeys(slot.followers, slot)
 
     def report(self, slot: Slot, error: str) -> DestinationReport | None:
         """Returns the command that records an attempt's finding, unless it changes nothing."""
@@ -293,7 +299,8 @@ class Dispatcher:
             await self._deliver(slot)
         finally:
             self._queues[key].slots.remove(slot)
-            del self._busy[slot.event.id]
+            for number in (slot.event.id, *slot.followers):
+                del self._busy[number]
             self._used[slot.capacity] -= 1
             self._changed.add(key)
             self._wake_for(slot.event.rule)
@@ -352,8 +359,10 @@ class Dispatcher:
         stirred = self._events.stirred
         while stirred:
             member, rule = stirred.pop()
-            if member == self._me:
+            if member == self._me and rule:
                 self._wake_for(rule)
+            elif member == self._me and not self._busy:  # the regular checks may have stopped
+                self._wake.set()
 
     def _wake_for(self, rule: str) -> None:
         self._changed_rules.add(rule)

@@ -17,6 +17,9 @@ from raftmft.core.command import (
 from raftmft.core.manifest import Manifest
 from raftmft.core.values import OpenValue
 
+IF_NEXT = -1
+"""As the `turn` of EventFileAttempt: the first one, if the event is not blocked and `FileActions.is_plain` applies."""
+
 
 @command(173, EVENT_ORDER)
 class EventAction(Command):

@@ -17,7 +17,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import ALREADY_THERE, GAVE_UP, SUCCEEDED, ActionResult, Unpacked
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Handlers
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, Handlers
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Version, VersionSource
 from raftmft.core.fs.namespace import FILE, Namespace
@@ -30,7 +30,7 @@ from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.minimum_periods import NO_MINIMUM, MinimumPeriod, Reason
 from raftmft.core.rules import file_lists, retries
-from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt, EventResult
+from raftmft.core.rules.actions.commands import IF_NEXT, EventAction, EventEntry, EventFileAttempt, EventResult
 from raftmft.core.rules.actions.intermediates import INTERMEDIATE, Intermediates
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
@@ -40,7 +40,7 @@ from raftmft.core.rules.corrections import sources
 from raftmft.core.rules.corrections.deliveries import DeliveryRecord, place_of
 from raftmft.core.rules.corrections.skips import Skips
 from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, REQUEST, existing_copy, is_resent
-from raftmft.core.rules.events import Event, Events
+from raftmft.core.rules.events import WAITING, Event, Events
 from raftmft.core.rules.registry import (
     ORIGIN,
     Facts,
@@ -52,6 +52,8 @@ from raftmft.core.rules.registry import (
 )
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD, period_ms
 from raftmft.core.rules.selection import is_scoped
+from raftmft.core.rules.store import kind_of
+from raftmft.core.rules.tables import DATA
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
 from raftmft.core.state import Refuse, State
 
@@ -116,8 +118,21 @@ class FileActions:
             return self._case(self._private_input(command), command.as_action())
         return self._case(self._input(command), command)
 
+    def is_plain(self, event: Event) -> bool:
+        """Returns whether a data file's event is due, has never run, and only copies, moves or deletes that file."""
+        rule = self._registry.all.get(event.rule) if self._namespace.profiles.catalog.level >= RELEASE_0_7 else None
+        if rule is None or rule.version != event.version or not rule.spec["enabled"]:
+            return False
+        is_new = event.state == WAITING and not event.turn and event.due_ms <= self._state.stamp_ms
+        first, *others = rule.spec["actions"]
+        return is_new and event.role == DATA and not others and kind_of(first) in ("copy", "move", "rename", "delete")
+
     def apply_recorded(self, command: EventFileAttempt) -> dict[str, Any]:
         """Applies EventFileAttempt."""
+        if command.turn == IF_NEXT:
+            if (queued := self._events.get(command.event)) is None or queued.blocked or not self.is_plain(queued):
+                raise Refuse(Code.CONFLICT, "the event is not the next one of its queue")
+            command = replace(command, turn=0)
 
         def record(event: Event, error: str) -> None:
             result = ActionResult(GAVE_UP, error) if error else ActionResult(SUCCEEDED, command.answer)
