@@ -13,6 +13,7 @@ import os
 import pwd
 import socket
 import subprocess
+import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
@@ -35,6 +36,7 @@ from raftmft.text.display import clipped
 MAX_OUTPUT_BYTES = 1 << 20
 MAX_END_S = 5.0
 MAX_IDLE_SUPERVISORS = 16
+ACCOUNT_CACHE_S = 1.0
 LIFETIME_S = 60.0
 """An older supervisor starts no further program, so a change to its systemd unit applies after this time."""
 SUPERVISOR = python_command("-I", "-S", str(Path(__file__).with_name("supervisor.py")), CHILD_OPTION)
@@ -45,6 +47,7 @@ read -r line < "$1"
 case $line in '#!'*) set -f -- ${line#??}; test -x "$1";; esac"""
 Stdin = AsyncIterable[bytes] | WatchedInput | None
 Sink = Callable[[bytes], Awaitable[object]]
+_ACCOUNTS: dict[str, tuple[dict[str, Any], float]] = {}
 # The socket of an idle supervisor is readable only if the process has exited.
 _SUPERVISORS = IdlePool[trio.SocketStream](MAX_IDLE_SUPERVISORS, lambda stream: not stream.socket.is_readable())
 
@@ -107,10 +110,10 @@ async def _run_for(
             unavailable=True,
             is_local=True,
         )
-    try:
+    account, expires_s = _ACCOUNTS.get(user, ({}, 0.0))
+    if not account or time.monotonic() >= expires_s:
         account = await trio.to_thread.run_sync(_account, user, abandon_on_cancel=True)
-    except KeyError, ValueError:
-        account = {}
+        _ACCOUNTS[user] = account, time.monotonic() + ACCOUNT_CACHE_S
     if account.get("user") == os.geteuid():
         return await run(argv, stdin, env=env, sink=sink)
     request = {"args": argv, "env": {**ENVIRONMENT, **(env or {})}}
@@ -154,7 +157,10 @@ async def run(
 def _account(user: str) -> dict[str, Any]:
     if user.isdecimal():  # In a container, the user may have no name.
         return {"user": int(user), "group": int(user), "extra_groups": []}
-    entry = pwd.getpwnam(user)
+    try:
+        entry = pwd.getpwnam(user)
+    except KeyError, ValueError:
+        return {}
     return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": os.getgrouplist(user, entry.pw_gid)}
 
 
@@ -215,8 +221,10 @@ async def _send_request(
         if isinstance(stdin, WatchedInput):
             kept.enter_context(stdin.watching(theirs[0]))
         rights = array.array("i", [*theirs, ours[0].fileno()]).tobytes()
-        await supervisor.socket.sendmsg([REUSE], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
-    await supervisor.send_all(json.dumps(request).encode() + b"\n")
+        message = REUSE + json.dumps(request).encode() + b"\n"
+        sent = await supervisor.socket.sendmsg([message], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
+    if sent < len(message):
+        await supervisor.send_all(message[sent:])
     return ours
 
 

@@ -82,6 +82,11 @@ async def test_a_program_inherits_nothing_from_the_previous_one() -> None:
     assert await running.run(report) == first
 
 
+async def test_a_request_may_be_larger_than_the_buffer_of_the_socket() -> None:
+    words = ["a" * 100_000] * 5
+    assert (await running.run(["/bin/echo", *words])).output.decode().split() == words
+
+
 async def test_child_processes_are_killed_although_the_supervisor_stays() -> None:
     await wait_for_exit(int((await running.run(["/bin/sh", "-c", "sleep 120 & echo $!"])).output))
 
