@@ -103,7 +103,7 @@ def test_an_idle_supervisor_ends_with_the_event_loop() -> None:
 
 def test_a_node_of_an_older_version_gets_one_reply_and_then_the_end_of_the_stream() -> None:
     node, there = socket.socketpair()
-    with node, there, subprocess.Popen(running.SUPERVISOR, stdin=there), open(os.devnull, "r+b") as null:
+    with there, subprocess.Popen(running.SUPERVISOR, stdin=there), node, open(os.devnull, "r+b") as null:
         there.close()
         socket.send_fds(node, [b"."], [null.fileno()] * 4)
         node.sendall(json.dumps({"args": ["/bin/true"]}).encode() + b"\n")
