@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, overload
 
 import trio
@@ -42,6 +43,8 @@ log = logging.getLogger(__name__)
 
 OPERATION_LIMIT_S = 4.5
 """One deadline across barrier, proposal and retries, within the 5 s of docs/contract.md, promise 7."""
+MAX_TOGETHER = 256
+"""How many commands a caller passes to `execute_all`. Clients' commands queue behind them."""
 BOOT_ATTEMPT_S = 5.0
 NOT_JOINED = "this node has not joined its cluster yet; try again in a moment"
 
@@ -139,6 +142,34 @@ class Epoch:
                 await self.begun.wait()
             timeout_s = starting.deadline - trio.current_time()
         return await self._propose(command, timeout_s)
+
+    async def execute_all(self, commands: Sequence[Command], *, timeout_s: float) -> list[Outcome | RaftmftError]:
+        """Proposes commands without waiting for one another, so they share rounds of replication, journal syncs and
+        transactions. Returns for each what `execute` would return or raise.
+
+        They are applied in the given order, except for one whose first attempt is lost. After a cancellation, any of
+        them may have been applied.
+        """
+        ends: dict[int, Outcome | RaftmftError] = {}
+        all_ended = trio.Event()
+
+        def ended(position: int, end: Outcome | RaftmftError) -> None:
+            ends[position] = end
+            if len(ends) == len(commands):
+                all_ended.set()
+
+        withdrawals = [
+            self.submit(command, partial(ended, position), timeout_s=timeout_s)
+            for position, command in enumerate(commands)
+        ]
+        try:
+            if commands:
+                await all_ended.wait()
+        except trio.Cancelled:
+            for withdraw in withdrawals:
+                withdraw()
+            raise
+        return [ends[position] for position in range(len(commands))]
 
     async def _execute_login(self, command: Login | TotpTry, deadline: float) -> Outcome:
         """Proposes a step of a login under a valid epoch, and again under the next one if that ends meanwhile."""

@@ -228,3 +228,31 @@ async def test_a_stale_command_is_not_retried_and_does_not_end_the_next_epoch(
     nursery.start_soon(notice_and_boot_quickly)
     assert await leader.epoch.execute(NoOp()) == STALE
     assert leader.epoch.is_valid and leader.epoch.number == 4 and not leader.accepted
+
+
+async def test_commands_that_are_executed_together_each_get_their_own_result() -> None:
+    async def propose(envelope: Envelope, *, timeout_s: float) -> Outcome:
+        proposed.append(envelope.command)
+        if len(proposed) == 3:
+            all_proposed.set()
+        await all_proposed.wait()
+        return Outcome(4, {"payload": commands.index(envelope.command)})
+
+    commands = [NoOp(b"a"), NoOp(b"b"), NoOp(b"c")]
+    proposed = []
+    all_proposed = trio.Event()
+    epoch = Epoch(driver := FakeDriver(), "m")
+    await epoch.begin()
+    driver.propose = propose
+    ends = await epoch.execute_all(commands, timeout_s=OPERATION_LIMIT_S)
+    assert [end.value["payload"] for end in ends] == [0, 1, 2]
+    assert await epoch.execute_all([], timeout_s=OPERATION_LIMIT_S) == []
+
+
+async def test_cancelled_commands_are_not_proposed_again(autojump_clock: trio.testing.MockClock) -> None:
+    epoch = Epoch(driver := FakeDriver(), "m")
+    await epoch.begin()
+    driver.propose = lambda envelope, timeout_s: trio.sleep_forever()
+    with trio.move_on_after(0.1):
+        await epoch.execute_all([NoOp(), NoOp()], timeout_s=OPERATION_LIMIT_S)
+    assert epoch._proposer.acked_below == 3

@@ -14,10 +14,12 @@ from raftmft.core import commands as c
 from raftmft.core.levels import CURRENT
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
+from raftmft.errors import RaftmftError
 from raftmft.node.api.guard import App, Authenticate, Guard
 from raftmft.node.api.operations import ApiOperation, Caller, build
 from raftmft.node.runtime.errors import value_of
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.raft.proposer import ProposalAttempts
 from raftmft.wire.commands import decode_envelope, encode_envelope
 from tests.support.core.machine_world import open_machine
 from tests.support.suite import first_raise
@@ -54,6 +56,8 @@ class World:
         self.state = ReplicatedState(machine)
         self.machine = machine
         self.commands: list[c.Command] = []
+        self.groups: list[int] = []
+        """The number of commands in each call of `execute_all`."""
         self.barriers = 0
         self.trouble: Exception | None = None
         self.apply(c.Bootstrap("test", "c0ffee", MEMBERS, "ssh-ed25519 AAAA host", b"sealed", b"sealed"))
@@ -96,6 +100,17 @@ class World:
     def submit(self, command: c.Command, done: Callable[[Outcome], None]) -> None:
         self.commands.append(command)
         done(self.apply(command))
+
+    async def execute_all(self, commands: Sequence[c.Command], *, timeout_s: float) -> list[Outcome | RaftmftError]:
+        self.groups.append(len(commands))
+        ends: list[Outcome | RaftmftError] = []
+        for command in commands:
+            try:
+                outcome = await self.execute(command)
+                ends.append(ProposalAttempts().judge(outcome) or outcome)
+            except RaftmftError as error:
+                ends.append(error)
+        return ends
 
     async def value(self, command: c.Command) -> dict[str, Any]:
         return value_of(await self.execute(command))
