@@ -15,7 +15,7 @@ import msgpack
 from raftmft.core.commands import FILE_COMMANDS, Command, Envelope
 from raftmft.core.identity.commands import SESSION_COMMANDS
 from raftmft.core.machine.state_machine import CommittedEntry
-from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt, EventResult
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventEntryInline, EventFileAttempt, EventResult
 from raftmft.core.rules.commands import EventAttempt, EventProgress
 from raftmft.raft import configuration
 from raftmft.raft.messages import LogEntry
@@ -33,7 +33,9 @@ def prefixes(kinds: Iterable[type[Command]]) -> tuple[bytes, ...]:
 
 
 ROUTINE = prefixes(FILE_COMMANDS | SESSION_COMMANDS)
-RULE_STEPS = prefixes([EventAction, EventAttempt, EventEntry, EventFileAttempt, EventProgress, EventResult])
+RULE_STEPS = prefixes(
+    [EventAction, EventAttempt, EventEntry, EventEntryInline, EventFileAttempt, EventProgress, EventResult]
+)
 """These are frequent but not routine, because the next event in an order may belong to another member."""
 
 

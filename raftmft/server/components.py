@@ -200,6 +200,7 @@ class Components(MemberComponents):
             in_use,
             self.vault.content_keys,
             self.presence,
+            lambda is_encrypted, size: self.inline_uploads.may_log_content(is_encrypted, size),  # created below
         )
 
     def _make_request_handlers(self) -> None:

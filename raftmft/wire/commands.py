@@ -34,6 +34,7 @@ from raftmft.core.links.commands import Addressee
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.retention.commands import Provenance
+from raftmft.core.rules.actions.commands import EventEntry
 from raftmft.core.rules.reruns.commands import ResentFile
 from raftmft.wire.frames import FrameError, unpack
 
@@ -59,6 +60,7 @@ _NESTED = (
     Arrival,
     Proof,
     ResentFile,
+    EventEntry,
 )
 _PLAIN = frozenset({NoneType, bool, str, bytes})
 _NO_INTEGER = "a field that must be a 64-bit integer is none"

@@ -46,6 +46,7 @@ from raftmft.core.identity.access.permissions import Principal, session_of, visi
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
+from raftmft.core.rules.actions.commands import EventEntryInline
 from raftmft.core.state import Refuse
 from raftmft.core.values import PrepareValue, PublishValue, RegisterValue
 from raftmft.core.wiring import Context
@@ -65,7 +66,7 @@ class Prepared(NamedTuple):
     max_size: int
 
 
-def check_length(command: PutFile | PublishInline) -> None:
+def check_length(command: PutFile | PublishInline | EventEntryInline) -> None:
     """Raises Refuse(INVALID) if the content is too large, or does not match the size in the manifest."""
     size = command.manifest.size
     if size > MAX_INLINE_BYTES or len(command.stored) not in (size, size + ENCRYPTION_BYTES):

@@ -13,7 +13,5 @@ class ImportsFeature(Feature):
 
     def operations(self) -> list[ApiOperation]:
         node = self._node
-        writer = ImportWriter(
-            self._machine, node.epoch, node.contents, node.inspector, node.inline_uploads.may_log_content
-        )
+        writer = ImportWriter(self._machine, node.epoch, node.contents, node.inspector)
         return ImportsApi(self._machine, node.epoch, writer).operations()

@@ -6,22 +6,20 @@ without waiting for one another, so they share rounds of replication, journal sy
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import trio
-from blake3 import blake3
 
 from raftmft.cluster.walks import QUERY_COST, Walk
-from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.fs.namespace import FILE
 from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.imports.handlers import NEEDS_DIGEST
 from raftmft.core.inspection.scope import Case
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.manifest import EMPTY, ENCRYPTION_BYTES, Manifest
+from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome
 from raftmft.core.state import Refuse
 from raftmft.errors import OutcomeUnknown, RaftmftError, first_exception
@@ -43,21 +41,13 @@ Result = dict[str, str]
 
 
 class ImportWriter:
-    """`may_log_content` is that of InlineUploads."""
+    """Imports the entries of requests."""
 
-    def __init__(
-        self,
-        machine: Machine,
-        epoch: Epoch,
-        contents: ContentStore,
-        inspector: Inspector,
-        may_log_content: Callable[[bool, int], bool],
-    ) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, contents: ContentStore, inspector: Inspector) -> None:
         self._machine = machine
         self._epoch = epoch
         self._contents = contents
         self._inspector = inspector
-        self._may_log_content = may_log_content
 
     def foresee(self, entry: ImportEntry, *, is_dry: bool) -> Result | None:
         """Returns the result of an entry without content, or None if it has to be proposed."""
@@ -76,9 +66,7 @@ class ImportWriter:
         Raises RaftmftError if the cluster fails. After that, or a cancellation, any of them may have been imported.
         """
         ends: dict[int, Result | Outcome | RaftmftError] = {}
-        keys = self._contents.keys()
-        room = memoryview(bytearray(MAX_INLINE_BYTES + ENCRYPTION_BYTES))
-        is_encrypted = len(keys.encrypt(b"-", room)) > 1
+        inline = self._contents.inline_encoder()
         all_ended = trio.Event()
         storing = trio.CapacityLimiter(MAX_STORING)
 
@@ -107,13 +95,8 @@ class ImportWriter:
                         if (result := self.foresee(entry, is_dry=False)) is not None:
                             ended(position, result)
                             continue
-                    elif (
-                        len(content) <= MAX_INLINE_BYTES
-                        and not self._case_of(entry)
-                        and self._may_log_content(is_encrypted, len(content))
-                    ):
-                        stored = bytes(keys.encrypt(content, room)) if content else b""
-                        manifest = Manifest(len(content), 0, blake3(stored).digest()) if content else EMPTY
+                    elif not self._case_of(entry) and inline.admits(len(content)):
+                        manifest, stored = inline.encode(content)
                         entry = replace(entry, has_content=True, manifest=manifest, stored=stored)
                     else:
                         nursery.start_soon(store, position, entry, content)

@@ -35,7 +35,7 @@ from raftmft.core.retention.commands import (
 )
 from raftmft.core.retention.enforcement.policies import TICK_MS, Policies
 from raftmft.core.retention.expiry import FILES_AT_ONCE, TREES_AT_ONCE
-from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventEntryInline, EventFileAttempt
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import Task
@@ -50,7 +50,7 @@ often.
 REST_FACTOR = 3
 """During a backlog, the pause after a round is this many times as long as the round, so that clients have priority."""
 _CHANGES = (HoldAdd, HoldRelease, ClusterResume)
-_FIRST_TRASH = (EventAction, EventEntry, EventFileAttempt, FileRecall)
+_FIRST_TRASH = (EventAction, EventEntry, EventEntryInline, EventFileAttempt, FileRecall)
 """These often create the cluster's first trash. Other ways, such as an import, are noticed within TICK_MS."""
 
 

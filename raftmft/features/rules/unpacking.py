@@ -7,6 +7,9 @@ the target, and decompresses and inspects each file. Only then does it read the 
 Each file is committed together with the number of files that are published (EventEntry). If the member dies, or another
 upload takes the space or a name, the next attempt repeats the checks for the remaining files and continues with them.
 The event references the archive until then, so it survives being deleted or replaced.
+
+From feature level 16, small files travel in their log entries, and are proposed in groups. An entry applies only to the
+progress that the previous one has left, so no file is published before an earlier one, or after one that has failed.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from raftmft.cluster.walks import QUERY_COST, Walk
-from raftmft.core.command import Verdict
+from raftmft.core.command import RELEASE_0_7, Verdict
 from raftmft.core.fs.admission import Space, check_space
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.access.fields import FOLDER, owner_of
@@ -30,8 +33,8 @@ from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of, check_path, text_of
-from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventAction, EventEntry
+from raftmft.core.outcome import Code, Outcome
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventEntryInline
 from raftmft.core.rules.actions.files import source_of
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
 from raftmft.core.rules.detached import is_resent
@@ -46,12 +49,17 @@ from raftmft.features.rules.actions.zips import directory_of
 from raftmft.features.rules.inspection import Read
 from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.egress.errors import Failed
-from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.epoch import MAX_TOGETHER, Epoch
+from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.text.amounts import size_of, size_text
 from raftmft.text.display import clipped, counted
 
+MAX_GROUP_BYTES = 1 << 20
+"""A group of small files ends when it has this much content."""
+GROUP_LIMIT_S = 30.0
+
 Files = list[tuple[bytes, ZipEntry]]
+Pending = list[tuple[EventEntry, ZipEntry]]
 Judge = Callable[[EventAction, Read | None], Awaitable[Verdict]]
 """Returns the verdict for the target of an action. Raises Failed if the inspection is inconclusive."""
 
@@ -177,15 +185,53 @@ class Unpacker:
             ) from None
         targets = map(self._target, [*dict(files), *missing])
         await check_rights(self._machine, self._archive, self._usual_directory, targets)
-        verdicts = [await self._check_content(*file) async for file in Walk().over(files, QUERY_COST)]
+        checked = [await self._check_content(*file) async for file in Walk().over(files, QUERY_COST)]
         for path in missing:
             await self._propose(replace(self._command, target=self._target(path)))
-        for (path, entry), verdict in zip(files, verdicts, strict=True):
+        pending: Pending = []
+        async for command, entry in Walk().over(checked):
+            before = progress.text if pending else self._command.before
             progress = progress._replace(published=progress.published + 1)
-            await self._publish(
-                replace(self._command, after=progress.text, target=self._target(path), verdict=verdict), entry
-            )
-            self._command = replace(self._command, before=progress.text)
+            pending.append((replace(command, before=before, after=progress.text), entry))
+        await self._publish_all(pending)
+
+    async def _publish_all(self, pending: Pending) -> None:
+        """Publishes the files in order. A file that no group has published goes through the chunk store."""
+        most = 1  # a group is sent in vain from its first failure on, and the first file may lack its directory
+        while pending:
+            group = await self._group_of(pending[:most])
+            published = await self._propose_group(group) if group else 0
+            del pending[:published]
+            is_cut_short = published < len(group)
+            most = 1 if is_cut_short else min(MAX_TOGETHER, 4 * most)
+            if is_cut_short or not group:
+                await self._publish(*pending.pop(0))
+
+    async def _group_of(self, pending: Pending) -> list[EventEntryInline]:
+        """Returns the commands for as many of the first files as may travel in the log."""
+        group: list[EventEntryInline] = []
+        if self._machine.settings.level < RELEASE_0_7:
+            return group
+        encoder = self._contents.inline_encoder()
+        size = 0
+        async for command, entry in Walk().over(pending, QUERY_COST):
+            if size >= MAX_GROUP_BYTES or not encoder.admits(entry.size):
+                break
+            async with aclosing(self._reader.read(entry)) as pieces:
+                plain = b"".join([piece async for piece in pieces])
+            group.append(EventEntryInline(command, *encoder.encode(plain)))
+            size += entry.size
+        return group
+
+    async def _propose_group(self, group: list[EventEntryInline]) -> int:
+        """Returns how many of the files are known to be published. Raises Rejected if the next one is refused."""
+        for published, end in enumerate(await self._epoch.execute_all(group, timeout_s=GROUP_LIMIT_S)):
+            # An entry that has overtaken the previous one is stale, which the proposer reports as an unknown outcome.
+            if not isinstance(end, Outcome) or (end.rejection and end.rejection.code == Code.UNINSPECTED):
+                return published
+            if value_of(end).get("again"):
+                return published
+        return len(group)
 
     def _target(self, path: bytes) -> str:
         return f"{self._directory}/{text_of(path)}"
@@ -256,21 +302,19 @@ class Unpacker:
         [(size, names)] = self._machine.catalog.rows("SELECT size, nlink FROM inodes WHERE id = ?", inode)
         return int(size) if kind == FILE and names == 1 else None
 
-    async def _check_content(self, path: bytes, entry: ZipEntry) -> Verdict:
-        """Decompresses and inspects a file. If it is refused, it goes to the quarantine and the event fails."""
+    async def _check_content(self, path: bytes, entry: ZipEntry) -> tuple[EventEntry, ZipEntry]:
+        """Returns a file's command with its digest and verdict. A refused file goes to the quarantine, and raises."""
         digest = blake3()
         async with aclosing(self._reader.read(entry)) as pieces:
             async for piece in pieces:
                 digest.update(piece)
-        if not self._machine.inspection.scope.is_on:
-            return Verdict()
-        command = replace(
-            self._command, target=self._target(path), content=Manifest(entry.size), digest=digest.hexdigest()
-        )
-        verdict = await self._judge(command.as_action(), partial(self._reader.read, entry))
-        if verdict.rule:
-            await self._publish(replace(command, verdict=verdict), entry)
-        return verdict
+        command = replace(self._command, target=self._target(path), digest=digest.hexdigest())
+        if self._machine.inspection.scope.is_on:
+            action = replace(command, content=Manifest(entry.size)).as_action()
+            command = replace(command, verdict=await self._judge(action, partial(self._reader.read, entry)))
+        if command.verdict.rule:
+            await self._publish(command, entry)
+        return command, entry
 
     async def _publish(self, command: EventEntry, entry: ZipEntry) -> None:
         async def commit(content: Manifest, digest: str, placement: int) -> None:

@@ -16,8 +16,9 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster.fetcher import ChunkFetcher
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE, MAX_STORED, Manifest, pack_ids, split_ids
+from raftmft.core.manifest import CHUNK_SIZE, EMPTY, ENCRYPTION_BYTES, MAX_FILE_SIZE, Manifest, pack_ids, split_ids
 from raftmft.core.members.commands import MemberWrites
 from raftmft.core.options import ENCRYPTION_KEY, ON
 from raftmft.core.outcome import FILE_TOO_LARGE, Code
@@ -36,8 +37,29 @@ ANNOUNCED_CHUNKS = 64
 """How many chunks at a time are announced for read-ahead."""
 
 
+class InlineEncoder:
+    """Prepares the content of small files to travel in their log entries (logged.py)."""
+
+    def __init__(self, keys: ContentKeys, may_log_content: Callable[[bool, int], bool]) -> None:
+        self._keys = keys
+        self._may_log_content = may_log_content
+        self._buffer = memoryview(bytearray(MAX_INLINE_BYTES + ENCRYPTION_BYTES))
+        self._is_encrypted = len(keys.encrypt(b"-", self._buffer)) > 1
+
+    def admits(self, size: int) -> bool:
+        """Returns whether content of this size may go into the log. Call it once, when the content is about to."""
+        return size <= MAX_INLINE_BYTES and self._may_log_content(self._is_encrypted, size)
+
+    def encode(self, content: bytes) -> tuple[Manifest, bytes]:
+        """Returns the fields `manifest` and `stored` of a command."""
+        if not content:
+            return EMPTY, b""
+        stored = bytes(self._keys.encrypt(content, self._buffer))
+        return Manifest(len(content), 0, blake3(stored).digest()), stored
+
+
 class ContentStore:
-    """Reads and stores content. `secrets` returns the content encryption keys, with the newest last."""
+    """`secrets` returns the content encryption keys, newest last. `may_log_content` is that of InlineUploads."""
 
     def __init__(
         self,
@@ -49,6 +71,7 @@ class ContentStore:
         in_use: InUse,
         secrets: Callable[[], Sequence[bytes]],
         presence: Presence,
+        may_log_content: Callable[[bool, int], bool],
     ) -> None:
         self._me = me
         self._machine = machine
@@ -57,6 +80,7 @@ class ContentStore:
         self._coverage = coverage
         self._in_use = in_use
         self._secrets = secrets
+        self._may_log_content = may_log_content
         self.require = presence.require
         """Call this before content gets a new name by reference."""
 
@@ -125,7 +149,7 @@ class ContentStore:
     async def _put_all(
         self, content: AsyncIterator[bytes], used: Used, upload: object, keys: ContentKeys, is_pack: bool
     ) -> tuple[Manifest, str]:
-        buffer = memoryview(bytearray(MAX_STORED))
+        buffer = memoryview(b"")
         digest = blake3()
         size = 0
         ids = []
@@ -148,7 +172,9 @@ class ContentStore:
                 size += len(plain)
                 if size > MAX_FILE_SIZE:
                     raise SizeExceeded(f"{FILE_TOO_LARGE}: at most {MAX_FILE_SIZE} bytes")
-                ids.append(await put(await trio.to_thread.run_sync(encrypted, plain)))
+                buffer = buffer or memoryview(bytearray(len(plain) + ENCRYPTION_BYTES))  # no later chunk is larger
+                is_small = size <= MAX_INLINE_BYTES  # then a thread costs more than the work
+                ids.append(await put(encrypted(plain) if is_small else await trio.to_thread.run_sync(encrypted, plain)))
         manifest, indexes = pack_ids(size, ids)
         if indexes:
             manifest = replace(manifest, ids=b"".join([await put(index, is_index=True) for index in indexes]))
@@ -158,6 +184,10 @@ class ContentStore:
         with trio.move_on_after(FETCH_LIMIT_S):
             return bytes(await self._fetcher.read(chunk_id))
         raise TemporaryOutage(f"a chunk of this file could not be fetched within {FETCH_LIMIT_S:.0f} s; try again")
+
+    def inline_encoder(self) -> InlineEncoder:
+        """Returns an encoder with the current keys."""
+        return InlineEncoder(self.keys(), self._may_log_content)
 
     def keys(self) -> ContentKeys:
         """Returns the current keys, which encrypt only if the cluster does."""

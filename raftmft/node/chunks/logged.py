@@ -29,6 +29,7 @@ from raftmft.core.fs.commands import PublishInline, PutFile, ResumablePut
 from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
+from raftmft.core.rules.actions.commands import EventEntryInline
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS
@@ -45,7 +46,7 @@ MAX_UNCONFIRMED = 50_000
 """Limits the list of unconfirmed chunks. Further ones are found by reading the journal when the list has shrunk."""
 RECALL_ENTRIES = 256
 """The number of entries that `recall` reads at a time."""
-_WITH_CHUNK = (PutFile, PublishInline, ResumablePut, ImportEntry, As2Receive)
+_WITH_CHUNK = (PutFile, PublishInline, ResumablePut, ImportEntry, As2Receive, EventEntryInline)
 
 
 class LoggedChunks:
@@ -214,6 +215,6 @@ def _index_after(entries: list[LogEntry], first: int) -> int:
     return last_index + 1
 
 
-def _is_intact(command: PutFile | PublishInline | ResumablePut | ImportEntry | As2Receive) -> bool:
+def _is_intact(command: PutFile | PublishInline | ResumablePut | ImportEntry | As2Receive | EventEntryInline) -> bool:
     """Returns whether the command has a chunk that matches its id. An empty file has none."""
     return blake3(command.stored).digest() == command.manifest.ids

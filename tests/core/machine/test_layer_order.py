@@ -40,6 +40,7 @@ WRAPPED = {
     c.EndUpload: "rules.triggers fs.uploads",
     c.EventAttempt: "connections.registry rules.attempts",
     c.EventEntry: "rules.actions.queue_limit rules.actions.files",
+    c.EventEntryInline: "rules.actions.queue_limit rules.actions.files",
     c.EventFileAttempt: "rules.actions.queue_limit rules.actions.files",
     c.EventRetry: "connections.outages rules.events",
     c.EventsTake: "connections.outages rules.events",

@@ -185,6 +185,7 @@ async def test_an_interrupted_attempt_is_continued_although_the_archive_is_gone(
             raise OutcomeUnknown("timeout") if is_committed else NoQuorum("no quorum")
 
     await node.rule("delete", name="next", names="!*.zip")
+    node.may_log_content = False
     node.before_entry = interrupt
     assert progress_text(await node.unzip(THREE, "to=. exists=number")) == f"{1 + is_committed} of 3 files unpacked"
     node.ok(c.Remove(node.session, (b"in.zip",)))

@@ -307,6 +307,7 @@ FULL: dict[type[c.Command], c.Command] = {
         c.As2Await(1, 1, 1, 1000),
         c.As2MdnIgnored(1, 1, "it is not signed"),
         c.EventEntry(1, 2, "", "unzip 1", "/ann/a", "number", 1, Manifest(0), "d", 3, c.Verdict((1,)), "unzip to /ann"),
+        c.EventEntryInline(c.EventEntry(1, 2, "", "unzip 1", "/ann/a", digest="d"), Manifest(1, 0, bytes(32)), b"x"),
         c.ProviderSet("https://login.example", "id", b"x", "openid", "groups", (("a", "admin"),), "root"),
         c.NoOp(b"p"),
         c.Bootstrap("c", "i", (SPEC, SPEC), "k", b"h", b"a", 2),

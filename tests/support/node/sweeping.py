@@ -27,6 +27,7 @@ def contents_of(member) -> ContentStore:
         member.chunks.in_use,
         lambda: [bytes(32)],
         member.presence,
+        lambda is_encrypted, size: False,
     )
 
 

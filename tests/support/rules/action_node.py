@@ -17,10 +17,12 @@ from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
 from raftmft.features.rules.inspection import InspectionRunner
+from raftmft.node.chunks.contents import InlineEncoder
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.outbound.push_link import PushProgress
+from raftmft.store.contentkeys import ContentKeys
 from tests.support.node.api_world import Client, World
 
 RULES = "/api/v1/rules"
@@ -36,10 +38,16 @@ class Node(World):
         self.ok(c.UserAdd("ann"))
         self.session = self.login("ann")
         self.stored = {b"": b""}
+        self.may_log_content = True
         self.before_entry = lambda command: None
         vault = Vault(self.state, self, lambda: bytes(32))
         settings = Settings("a", "a", commands=("/bin/",), command_user=str(os.geteuid()))
-        contents = SimpleNamespace(store=self.store, read=self.read, require=AsyncMock())
+        contents = SimpleNamespace(
+            store=self.store,
+            read=self.read,
+            require=AsyncMock(),
+            inline_encoder=lambda: InlineEncoder(ContentKeys(), lambda is_encrypted, size: self.may_log_content),
+        )
         runner = InspectionRunner("id-n1", self.state, self, vault, contents, settings, list)
         self.api = Client(RulesApi(self.state, self, vault, None).operations())
         self.delivery = Delivery("id-n1", self.state, Services(self.machine, self, vault, contents, runner, settings))
@@ -47,6 +55,9 @@ class Node(World):
     async def execute(self, command):
         if isinstance(command, c.EventEntry) and command.content:
             self.before_entry(command)
+        elif isinstance(command, c.EventEntryInline):
+            self.stored[command.manifest.ids] = command.stored
+            self.before_entry(command.entry)
         return await super().execute(command)
 
     def manifest(self, data):

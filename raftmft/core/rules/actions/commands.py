@@ -7,6 +7,7 @@ from raftmft.core.command import (
     EXPECTED_FILES,
     RELEASE_0_4,
     RELEASE_0_5,
+    RELEASE_0_7,
     Command,
     Frees,
     Path,
@@ -104,6 +105,15 @@ class EventEntry(Command):
             self.placement,
             self.verdict,
         )
+
+
+@command(1384, RELEASE_0_7, Frees.RARELY)
+class EventEntryInline(Command):
+    """Applies `entry` with the content that is in `stored`, as for PutFile, instead of its own."""
+
+    entry: EventEntry
+    manifest: Manifest
+    stored: bytes
 
 
 @command(910, RELEASE_0_5)

@@ -20,6 +20,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, Handlers
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Version, VersionSource
+from raftmft.core.fs.inline_uploads import check_length
 from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.sent_names import derived
 from raftmft.core.fs.uploads import Uploads
@@ -30,7 +31,14 @@ from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.minimum_periods import NO_MINIMUM, MinimumPeriod, Reason
 from raftmft.core.rules import file_lists, retries
-from raftmft.core.rules.actions.commands import IF_NEXT, EventAction, EventEntry, EventFileAttempt, EventResult
+from raftmft.core.rules.actions.commands import (
+    IF_NEXT,
+    EventAction,
+    EventEntry,
+    EventEntryInline,
+    EventFileAttempt,
+    EventResult,
+)
 from raftmft.core.rules.actions.intermediates import INTERMEDIATE, Intermediates
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
@@ -55,6 +63,7 @@ from raftmft.core.rules.selection import is_scoped
 from raftmft.core.rules.store import kind_of
 from raftmft.core.rules.tables import DATA
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 NO_FILE = "the event has no file: it is of a directory, of a download in part, or the file had been replaced"
@@ -77,6 +86,7 @@ class FileActions:
     def __init__(
         self,
         state: State,
+        settings: ClusterSettings,
         namespace: Namespace,
         targets: Targets,
         uploads: Uploads,
@@ -92,6 +102,7 @@ class FileActions:
         self._skips = skips
         self._deliveries = skips.deliveries
         self._state = state
+        self._settings = settings
         self._namespace = namespace
         self._fresh = namespace.fresh
         self._targets = targets
@@ -109,6 +120,7 @@ class FileActions:
             EventAction: self.apply,
             EventFileAttempt: self.apply_recorded,
             EventEntry: self.apply_entry,
+            EventEntryInline: self._apply_inline_entry,
             EventResult: self.apply_private,
         }
 
@@ -217,6 +229,11 @@ class FileActions:
         if event.is_provisional:  # it must not be withdrawn and created again, which would start from the beginning
             self._state.db.execute("UPDATE events SET due_ms = 0 WHERE id = ?", (event.id,))
         return self._events.save_progress(EventProgress(event.id, event.turn, command.after))
+
+    def _apply_inline_entry(self, command: EventEntryInline) -> dict[str, Any]:
+        check_length(command)
+        entry = replace(command.entry, content=command.manifest, placement=self._settings.placement)
+        return self.apply_entry(entry)
 
     def apply_private(self, command: EventResult) -> dict[str, Any]:
         """Applies EventResult. The result passes the sender's limits and the inspection as if it were published."""

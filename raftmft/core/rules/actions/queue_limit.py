@@ -14,7 +14,7 @@ from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.options import QUEUE_KEY
 from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventEntry, EventFileAttempt
+from raftmft.core.rules.actions.commands import EventEntry, EventEntryInline, EventFileAttempt
 from raftmft.core.rules.events import FAILED, WAITING, Events
 from raftmft.core.rules.registry import SIZES, RuleRegistry
 from raftmft.core.rules.uploads import UPLOAD, UploadEvents
@@ -23,7 +23,7 @@ from raftmft.core.wiring import Context
 
 TRY_LATER = "too many files are waiting to be processed; try again later"
 """What a client is told. It names no rule."""
-_DELIVERIES = (EventFileAttempt, EventEntry)
+_DELIVERIES = (EventFileAttempt, EventEntry, EventEntryInline)
 CHECKED_AFTERWARD = (Rename, ScreenedRename, Link, *_DELIVERIES)
 
 

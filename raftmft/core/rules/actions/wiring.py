@@ -46,6 +46,7 @@ class ActionsDomain:
         inspection.verdicts.on_release.append(self.repeats.released)
         self.file_actions = FileActions(
             state,
+            context.settings,
             fs.namespace,
             targets,
             fs.uploads,

@@ -35,6 +35,8 @@ MAX_NAME_BYTES = 1024
 _END = struct.Struct("<4sH4xHII2x")
 _END_64 = struct.Struct("<4s12xI12xQQQ")
 _LOCATOR_BYTES = 20
+_MAX_QUICK_BYTES = 32 << 10
+"""Inflating a file of this size costs less than passing it to a thread."""
 _MAX_COMMENT_BYTES = 0xFFFF
 _CENTRAL = struct.Struct("<4sxB2xHH4xIIIHHH4xII")
 _LOCAL = struct.Struct("<4s22xHH")
@@ -136,17 +138,19 @@ class ZipReader:
         if signature != b"PK\3\4" or name.replace(b"\\", b"/") != entry.raw_name.replace(b"\\", b"/"):
             raise _damaged(f"the header of {entry.shown} is wrong")
         inflater = Inflater64() if entry.method == _DEFLATED_64 else zlib.decompressobj(-zlib.MAX_WBITS)
+        is_quick = entry.method == _DEFLATED and max(entry.size, entry.packed_size) <= _MAX_QUICK_BYTES
         size = crc = 0
         async with aclosing(self._decrypted(entry, position, end)) as packed:
             async for data in packed:
                 has_more = True
                 while has_more and not inflater.eof:
                     try:
-                        piece = (
-                            data
-                            if entry.method == _STORED
-                            else await trio.to_thread.run_sync(inflater.decompress, data, CHUNK_SIZE)
-                        )
+                        if entry.method == _STORED:
+                            piece = data
+                        elif is_quick:
+                            piece = inflater.decompress(data, CHUNK_SIZE)
+                        else:
+                            piece = await trio.to_thread.run_sync(inflater.decompress, data, CHUNK_SIZE)
                     except zlib.error, ValueError:
                         raise _damaged(f"{entry.shown} cannot be decompressed") from None
                     size = size + len(piece)
