@@ -26,6 +26,9 @@ from raftmft.core.commands import ClusterResume, EventRetry, ExpireMember, Membe
 from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.core.recalls.commands import FileRecall
+from raftmft.core.retention.commands import FileRestore
+from raftmft.core.rules.actions.commands import EventEntryInline
 from raftmft.errors import PromisesLost
 from raftmft.logs.lines import fields
 from raftmft.raft import patches, stamped
@@ -75,7 +78,7 @@ MAX_APPLY = 1024
 
 MIN_LIGHT_APPLY = 64
 """A batch may always be filled up to this size with the commands in _LIGHT."""
-_LIGHT = stamped.prefixes([PutFile, OpenRead, ImportEntry])
+_LIGHT = stamped.prefixes([PutFile, OpenRead, ImportEntry, EventEntryInline, FileRecall, FileRestore])
 """These commands are cheap, and cheaper together."""
 MAX_APPLY_BYTES = 4 << 20
 """The limit for the commands in one apply batch, because entries may contain file content."""

@@ -274,6 +274,7 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
         "post /file/import/remove": {"tree", "dry_run", "paths", "stamps"},
         "put /file/import/entries": set(),
     }
+    sent["post /trash/restore"] = {"files"}  # one page of raftmft file restore --all
     sent["post /rules//run"] = {"path", "dry_run", "resume"}  # one page of raftmft rule run
     sent["post /transfers/resend"] = {"deliveries", "run", "previewed", "connection", "force"}  # a page of a resend
     sent["post /user-import"] = {

@@ -98,7 +98,7 @@ def erase(client: Client, output: str, preview: Preview, path: str, reason: str,
     """
     request = {"path": as_text(path), **fields, "version": fields["version"] or 0}
     preview.confirm("file erase", "Erase this permanently?", **request)
-    with _erasure_progress(client, request["path"]):
+    with _shown_progress(client, "Erasing", "/api/v1/file/erase", request["path"]):
         done = client.call("POST", "/api/v1/file/erase", {**request, "reason": as_text(reason)}, timeout_s=LIMIT_S)
     if output == "json":
         print_json(done)
@@ -107,15 +107,15 @@ def erase(client: Client, output: str, preview: Preview, path: str, reason: str,
 
 
 @contextmanager
-def _erasure_progress(client: Client, path: str) -> Iterator[None]:
+def _shown_progress(client: Client, what: str, route: str, path: str) -> Iterator[None]:
     is_over = threading.Event()
 
     def follow(show: Callable[[str], None]) -> None:
-        with suppress(RaftmftError):  # the erasure itself reports errors
+        with suppress(RaftmftError):  # the command itself reports errors
             while not is_over.wait(PROGRESS_EVERY_S):
-                show("{done:,} of {total:,} steps".format_map(client.get("/api/v1/file/erase", path=path)))
+                show("{done:,} of {total:,} steps".format_map(client.get(route, path=path)))
 
-    with progress("Erasing") as show:
+    with progress(what) as show:
         threading.Thread(target=follow, args=(show,), daemon=True).start()
         try:
             yield
@@ -138,7 +138,10 @@ def _recall(
         # A request that will be refused goes first: it is audited, and nothing has changed when it fails.
         for request, impact in sorted(zip(requests, impacts, strict=True), key=lambda pair: not pair[1]["refusal"]):
             body = {**request, "reason": as_text(reason), "fingerprint": impact["fingerprint"]}
-            done = client.call("POST", f"/api/v1/file/{verb}", body, timeout_s=LIMIT_S)
+            with _shown_progress(
+                client, "Moving" if verb == "move" else "Removing", "/api/v1/file/remove", body["path"]
+            ):
+                done = client.call("POST", f"/api/v1/file/{verb}", body, timeout_s=LIMIT_S)
             results.append({**done, "downloads": impact["downloads"], "history_complete": impact["history_complete"]})
             if output != "json":
                 _print_result(done, request)

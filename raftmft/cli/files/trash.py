@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from itertools import batched
 from shlex import quote
 from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, Conflict, Exists
+from raftmft.cli.common.client import Client, Conflict
 from raftmft.cli.common.output import progress, say
 from raftmft.text.display import counted
 
 Entry = dict[str, Any]
+RESTORED_AT_ONCE = 256
+REQUEST_LIMIT_S = 3600.0
+"""The node reads the index chunks of large files before it restores them."""
 _STORAGE = ".raftmft-sendings"
 _SKIPPED = {
     "recalled": "that an administrator has removed or moved. To restore those, add --removed",
@@ -48,16 +52,13 @@ def restore_all(client: Client, output: str, path: str, to: str, trash: Sequence
     restored = []
     errors = []
     with progress("restoring") as show:
-        for number, entry in enumerate(chosen):
-            show(f"{number} of {counted(len(chosen), 'file')}")
-            target = to and "/".join((to.rstrip("/"), *entry["path"].split("/")[1 + depth :]))
-            body = {"path": entry["path"], "version": entry["version"], "to": target}
-            try:
-                restored.append(client.call("POST", "/api/v1/file/restore", body))
-            except Exists:
-                skipped["exists"] += 1
-            except Conflict as error:  # one lost file must not keep the others in the trash
-                errors.append(error)
+        for number, entries in enumerate(batched(chosen, RESTORED_AT_ONCE, strict=False)):
+            show(f"{number * RESTORED_AT_ONCE} of {counted(len(chosen), 'file')}")
+            body = {"files": [_to_restore(entry, to, depth) for entry in entries]}
+            done = client.call("POST", "/api/v1/trash/restore", body, timeout_s=REQUEST_LIMIT_S)
+            restored += done["restored"]
+            skipped.update("exists" for file in done["refused"] if file["code"] == "exists")
+            errors += [file["error"] for file in done["refused"] if file["code"] != "exists"]
     for reason, count in skipped.items():
         _note(f"--all skips {counted(count, 'file')} {_SKIPPED[reason]}.")
     if tree["versions"] or any(entry["replaced"] for entry in trash):
@@ -68,6 +69,11 @@ def restore_all(client: Client, output: str, path: str, to: str, trash: Sequence
     if errors:
         raise Conflict(f"{len(errors)} of {counted(len(chosen), 'file')} not restored: {errors[0]}")
     say(output, restored, f"{counted(len(restored), 'file')} restored")
+
+
+def _to_restore(entry: Entry, to: str, depth: int) -> dict[str, Any]:
+    target = to and "/".join((to.rstrip("/"), *entry["path"].split("/")[1 + depth :]))
+    return {"path": entry["path"], "version": entry["version"], "to": target}
 
 
 def _reason_to_skip(entry: Entry, depth: int, *, recalled: bool, has_final_files: bool) -> str:

@@ -7,6 +7,7 @@ without the folders that are mounted in it.
 from __future__ import annotations
 
 import json
+from functools import lru_cache
 from typing import Any
 
 from raftmft.core.command import Path
@@ -75,6 +76,9 @@ class Label:
 
     def __str__(self) -> str:
         return f"/{self.user}{self.path}" + ("" if self.what == "file" else f" ({self.what})")
+
+
+_plain_view = lru_cache(256)(View)
 
 
 def names_in(text: str) -> Path:
@@ -304,9 +308,9 @@ class FileBrowser:
     def _view(self, tree: str) -> View | Rejection:
         if tree.startswith(":"):
             rows = self._namespace.profiles.catalog.rows("SELECT id, id FROM folders WHERE name = ?", tree[1:])
-            return View(*rows[0]) if rows else Rejection(Code.NOT_FOUND, missing(FOLDER, tree[1:]))
+            return _plain_view(*rows[0]) if rows else Rejection(Code.NOT_FOUND, missing(FOLDER, tree[1:]))
         row = self._state.db.execute("SELECT uid, home FROM users WHERE name = ?", (tree,)).fetchone()
-        return View(*row) if row else Rejection(Code.NO_USER, "there is no such user")
+        return _plain_view(*row) if row else Rejection(Code.NO_USER, "there is no such user")
 
     def _named(self, parent: int, name: bytes) -> tuple[str, str]:
         """Returns the name of the tree that contains a directory entry, and the entry's path in that tree."""

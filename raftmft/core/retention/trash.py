@@ -266,9 +266,10 @@ class TrashStore:
         return "temporary" if self._namespace.fresh.is_temporary(name) else "deleted"
 
     def _of_file(self, location: TrashLocation) -> tuple[str, tuple[Any, ...]]:
+        # For a plain UNION, SQLite may read the tree's whole trash in order to get sorted versions.
         return (
-            "version IN (SELECT version FROM kept WHERE tree = ? AND path = ? UNION SELECT version FROM kept "
-            "WHERE file = ? AND file > 0)",
+            "version IN (SELECT version FROM kept WHERE tree = ? AND path = ? UNION ALL SELECT version FROM kept "
+            "WHERE file = +? AND file > 0)",
             (location.tree, path_text(location.names), self.inode_at(location.view, location.names)),
         )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import trio
@@ -59,7 +60,7 @@ class RecallsApi:
         self._machine = node.state.machine
         self._transfers = transfers
         self._list_snapshots = list_snapshots
-        self._erasures: dict[str, Execution] = {}
+        self._executions: dict[tuple[bool, str], Execution] = {}
 
     def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
@@ -90,14 +91,17 @@ class RecallsApi:
                 {**RESULT, "unconfirmed": [str], "outcome": str},
                 body=(*_ERASE, replace(_REASON, required=True)),
             ),
-            ApiOperation(
-                "GET",
-                f"{V1}/file/erase",
-                "Show the progress of an erasure on this node",
-                self._progress,
-                {"done": int, "total": int},
-                ADMIN,
-                query=(_PATH,),
+            *(
+                ApiOperation(
+                    "GET",
+                    f"{V1}/file/{verb}",
+                    f"Show the progress of {what} on this node",
+                    partial(self._progress, verb == "erase"),
+                    {"done": int, "total": int},
+                    role,
+                    query=(_PATH,),
+                )
+                for verb, what, role in (("erase", "an erasure", ADMIN), ("remove", "a removal or move", OPERATOR))
             ),
             ApiOperation(
                 "GET",
@@ -143,7 +147,15 @@ class RecallsApi:
         plan = await self._read(lambda view: make_plan(view, RecallRequest(**fields)))
         if fingerprint not in (None, plan.fingerprint):
             raise Rejected(Code.CONFLICT, f"{clipped(plan.source.text)}: {CHANGED}")
-        return await Execution(self._machine, self._node.epoch, self._node.inspector, plan, reason, call.actor).run()
+        return await self._execute(plan, reason, call.actor)
+
+    async def _execute(self, plan: RecallPlan, reason: str, actor: str) -> dict[str, Any]:
+        key = plan.request.erases, plan.request.path
+        self._executions[key] = Execution(self._machine, self._node.epoch, self._node.inspector, plan, reason, actor)
+        try:
+            return await self._executions[key].run()
+        finally:
+            self._executions.pop(key, None)
 
     async def _preview_erasure(self, call: Call) -> Any:
         def examine(view: ConfigView) -> tuple[RecallPlan, Impact, list[str]]:
@@ -169,12 +181,7 @@ class RecallsApi:
             if plan.refusal:
                 raise Rejected(plan.refusal.code, plan.refusal.text) from None
             raise
-        execution = Execution(self._machine, self._node.epoch, self._node.inspector, plan, reason, call.actor)
-        self._erasures[fields["path"]] = execution
-        try:
-            result = await execution.run()
-        finally:
-            self._erasures.pop(fields["path"], None)
+        result = await self._execute(plan, reason, call.actor)
         waiting = self._machine.erasure_marker.unconfirmed()
         members = sorted(member.name for member in self._machine.members.list() if member.id in waiting)
         what = f"Version {plan.request.version} of " if plan.request.version else ""
@@ -186,8 +193,8 @@ class RecallsApi:
             outcome += f" raftmft status names those that take more than {ERASED_WITHIN_S // 60} minutes."
         return {**result, "unconfirmed": members, "outcome": outcome}
 
-    async def _progress(self, call: Call) -> Any:
-        execution = self._erasures.get(call.query["path"])
+    async def _progress(self, erases: bool, call: Call) -> Any:
+        execution = self._executions.get((erases, call.query["path"]))
         return execution.progress if execution else {"done": 0, "total": 0}
 
     async def _exposure(self, files: list[Item]) -> Exposure:

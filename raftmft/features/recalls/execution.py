@@ -12,19 +12,20 @@ from raftmft.core.command import Command
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK
 from raftmft.core.identity.commands import SessionKill
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.outcome import Code, Rejection
+from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.recalls.commands import DirectoryRecall, FileErase, FileRecall, PathErase
 from raftmft.core.rules import holds
 from raftmft.core.rules.commands import EventsHold
 from raftmft.core.rules.events import MAX_RETRIED
 from raftmft.core.state import Refuse
+from raftmft.errors import RaftmftError
 from raftmft.features.recalls.items import PATH, UNFINISHED, Item
 from raftmft.features.recalls.plan import RecallPlan, explained
 from raftmft.features.retention.file_restore.execution import COMMAND_LIMIT_S
 from raftmft.features.retention.file_restore.support import for_each
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.view import read_view
-from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.epoch import MAX_TOGETHER, Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.services.inspector import Inspector
 from raftmft.text.display import counted
@@ -73,7 +74,9 @@ class Execution:
             await self._hold_copies(files)
             # Uploads end first, so that none is published behind the erasure.
             await for_each(plan.of_kind(PATH) + plan.of_kind(UNFINISHED), self._step)
-            await for_each(files + plan.of_kind(LINK) if plan.request.erases else files, self._step)
+            items = files + plan.of_kind(LINK) if plan.request.erases else files
+            for group in batched(items, MAX_TOGETHER, strict=False):
+                await self._step_together([item for item in group if item not in self._done])
             if self._done and self._machine.options.opens_are_deferred:
                 await self._end_late_readers()
         for _, level in groupby(reversed(plan.of_kind(DIRECTORY)), lambda item: item.path.count("/")):
@@ -108,12 +111,31 @@ class Execution:
             await self._epoch.value(EventsHold(page, "an administrator has removed or moved the original of its file"))
             self._events.update(page)
 
-    async def _step(self, item: Item) -> None:
+    async def _step_together(self, files: list[Item]) -> None:
+        """Proposes the first log entry of each file, which is usually the only one, and then finishes the others."""
+        ends = await self._epoch.execute_all([self._command(file) for file in files], timeout_s=COMMAND_LIMIT_S)
+        unfinished = []
+        for file, end in zip(files, ends, strict=True):
+            if isinstance(end, RaftmftError):
+                raise end
+            if self._is_finished(end):
+                self._done.add(file)
+            else:
+                unfinished.append((file, end))
+        await for_each(unfinished, lambda pair: self._step(*pair))
+
+    def _is_finished(self, outcome: Outcome) -> bool:
+        """Notes the sessions and events that a file's log entry has stopped, and returns whether the file is gone."""
+        self._sessions.update(outcome.value.get("sessions", ()))
+        self._events.update(outcome.value.get("events", ()))
+        return outcome.ok and "refused" not in outcome.value and not outcome.value["again"]
+
+    async def _step(self, item: Item, first: Outcome | None = None) -> None:
         """A file that is refused does not keep the others with the wrong partner."""
         if item in self._done:
             return
         try:
-            rejection = await (self._directory(item) if item.kind == DIRECTORY else self._file(item))
+            rejection = await (self._directory(item) if item.kind == DIRECTORY else self._file(item, first))
         except Refuse as refusal:
             rejection = refusal.rejection
         if rejection is None:
@@ -132,10 +154,12 @@ class Execution:
             return DirectoryRecall(item.path, item.inode, item.to, self._to_tree, *by)
         return FileRecall(item.path, item.inode, item.version, item.to, self._to_tree, request.keep_events, *by)
 
-    async def _file(self, item: Item) -> Rejection | None:
+    async def _file(self, item: Item, first: Outcome | None) -> Rejection | None:
+        """`first` is the outcome of the first round, if that has been proposed."""
         command = self._command(item)
         for _ in range(MAX_ROUNDS):
-            outcome = await self._epoch.execute(command, timeout_s=COMMAND_LIMIT_S)
+            outcome = first or await self._epoch.execute(command, timeout_s=COMMAND_LIMIT_S)
+            first = None
             if outcome.rejection is not None:
                 if outcome.rejection.code != Code.UNINSPECTED or not isinstance(command, FileRecall):
                     return outcome.rejection
@@ -143,11 +167,8 @@ class Execution:
                     command = replace(command, verdict=await self._inspector.judge(case))
             elif "refused" in outcome.value:
                 return Rejection(Code.CONFLICT, f"{outcome.value['refused']}; it stays in place, but can be removed")
-            else:
-                self._sessions.update(outcome.value["sessions"])
-                self._events.update(outcome.value["events"])
-                if not outcome.value["again"]:
-                    return None
+            elif self._is_finished(outcome):
+                return None
         return Rejection(Code.CONFLICT, "too many sessions or events keep using it; run the command again")
 
     async def _end_late_readers(self) -> None:

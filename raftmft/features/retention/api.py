@@ -7,28 +7,31 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.manifest import Manifest
-from raftmft.core.outcome import Code, Rejection
+from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF, TreePolicy
 from raftmft.core.retention.enforcement.removed_trees import IS_REMOVED, former_path
 from raftmft.core.retention.expiry import no_version
 from raftmft.core.retention.trash import ORDERS
 from raftmft.core.state import Refuse
+from raftmft.features.retention.file_restore.execution import COMMAND_LIMIT_S
 from raftmft.features.retention.impact import hold_release, review_of_release
 from raftmft.features.retention.model import RetentionPolicy, at_level
-from raftmft.features.retention.reuse import checked_restore
-from raftmft.node.api.fields import Field, fields_of, limit_field, sort_fields
+from raftmft.features.retention.reuse import checked_restore, unavailable
+from raftmft.node.api.fields import Field, fields_of, from_body, limit_field, sort_fields
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.paging import PagedList
 from raftmft.node.chunks.presence import ContentLost, Presence
 from raftmft.node.config.impact import SHAPE, Amount, Impact
 from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.consequences.gate import ChangeGate
-from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.epoch import MAX_TOGETHER, Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected, value_of
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.wording import reworded
 
 MAX_LISTED = 1000
 DONE = {"done": bool}
@@ -59,6 +62,11 @@ KEPT = {
 }
 TREE = Field("path", "text", "/:FOLDER for a shared folder, or /USER for a home", required=True)
 _PATH = Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True)
+_TO = Field("to", "text", "restore to this path instead of the original one")
+_ONE_OF_SEVERAL = (_PATH, Field("version", "whole", "the version", required=True, low=1), _TO)
+RESTORED = {"path": str, "version": int}
+MAX_RESTORE_BYTES = 16 << 20
+"""The size of a request with MAX_TOGETHER files, whose paths are as long as possible and escaped throughout."""
 POLICY_TERMS = fields_of(RetentionPolicy)
 _PAGE = (
     _PATH,
@@ -207,14 +215,24 @@ class RetentionApi:
                 f"{V1}/file/restore",
                 "Restore a former version, or a file from the trash",
                 self._restore,
-                {"path": str, "version": int},
+                RESTORED,
                 OPERATOR,
                 body=(
                     _PATH,
                     Field("version", "whole", "the version; default: the one deleted or replaced last"),
-                    Field("to", "text", "restore to this path instead of the original one"),
+                    _TO,
                     Field("overwrite", "flag", "replace a file that exists at the destination"),
                 ),
+            ),
+            ApiOperation(
+                "POST",
+                f"{V1}/trash/restore",
+                "Restore several files; after an error, some may have been restored",
+                self._restore_several,
+                {"restored": [RESTORED], "refused": [{"path": str, "code": str, "error": str}]},
+                OPERATOR,
+                body=(Field("files", "objects", f"at most {MAX_TOGETHER} of {{path, version, to}}", required=True),),
+                most_bytes=MAX_RESTORE_BYTES,
             ),
         ]
 
@@ -223,12 +241,40 @@ class RetentionApi:
 
     async def _restore(self, call: Call) -> Any:
         await self._epoch.barrier()
-        command = c.FileRestore(**call.body, actor=call.actor)
+        command = self._restore_command(call.body, call.actor)
+        return await self._epoch.value(await checked_restore(self._machine, self._presence, command))
+
+    def _restore_command(self, fields: dict[str, Any], actor: str) -> c.FileRestore:
         try:
-            command = replace(command, to=self._retention.trash_store.destination(command.path, command.to))
+            to = self._retention.trash_store.destination(fields["path"], fields.get("to", ""))
         except Refuse as refusal:
             raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
-        return await self._epoch.value(await checked_restore(self._machine, self._presence, command))
+        return replace(c.FileRestore(**fields, actor=actor), to=to)
+
+    async def _restore_several(self, call: Call) -> Any:
+        """A conflict concerns only its file, so that one lost file does not keep the others in the trash."""
+        if len(call.body["files"]) > MAX_TOGETHER:
+            raise BadRequest(f"give at most {MAX_TOGETHER} files")
+        await self._epoch.barrier()
+        commands = [
+            self._restore_command(from_body(_ONE_OF_SEVERAL, file), call.actor)
+            async for file in Walk().over(call.body["files"], QUERY_COST // 4)
+        ]
+        errors = await unavailable(self._machine, self._presence, commands)
+        available = [command for position, command in enumerate(commands) if position not in errors]
+        ends = iter(await self._epoch.execute_all(available, timeout_s=COMMAND_LIMIT_S))
+        restored = []
+        refused = []
+        for position, command in enumerate(commands):
+            try:
+                if not isinstance(end := errors.get(position) or next(ends), Outcome):
+                    raise end
+                restored.append(value_of(end))
+            except Rejected as refusal:
+                if refusal.code not in (Code.EXISTS, Code.CONFLICT):
+                    raise
+                refused.append({"path": command.path, "code": refusal.code, "error": reworded(str(refusal))})
+        return {"restored": restored, "refused": refused}
 
     async def _drop(self, call: Call) -> Any:
         version = call.path["version"]

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from raftmft.cluster.walks import Walk
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.manifest import EMPTY
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention.commands import FileRestore
 from raftmft.core.retention.trash import recall_of
-from raftmft.node.chunks.presence import Presence
+from raftmft.errors import RaftmftError
+from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.display import clipped
 
@@ -35,6 +39,27 @@ async def checked_restore(machine: Machine, presence: Presence, command: FileRes
         )
     await presence.require(machine.browser.kept_content(version), f"version {version} of {command.path}")
     return replace(command, version=version)
+
+
+async def unavailable(machine: Machine, presence: Presence, commands: Sequence[FileRestore]) -> dict[int, RaftmftError]:
+    """Maps the positions of commands with a version to what Presence.require raises for it, if anything.
+
+    The members are first asked about all of them together. The check ends at content that is only unreachable.
+    """
+    contents = [machine.retention.trash_store.content_of(command.version) or EMPTY for command in commands]
+    has_gaps = True
+    with suppress(ContentUnreachable):
+        has_gaps = bool(await presence.lost([one for content in contents for one in content.id_list()], "the trash"))
+    errors: dict[int, RaftmftError] = {}
+    for position, (command, content) in enumerate(zip(commands, contents, strict=True)):
+        try:
+            if has_gaps or content.depth:
+                await presence.require(content, f"version {command.version} of {command.path}")
+        except ContentLost as error:
+            errors[position] = error
+        except ContentUnreachable as error:
+            return errors | dict.fromkeys(range(position, len(commands)), error)
+    return errors
 
 
 async def _version_to_restore(machine: Machine, command: FileRestore) -> int | None:

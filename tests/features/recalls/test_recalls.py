@@ -1,6 +1,7 @@
 """`file remove` and `file move` do what their previews say, together with the other features."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,6 +12,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.recalls.queries import AT_ONCE
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.features.recalls import api
+from raftmft.node.runtime.epoch import MAX_TOGETHER
 from tests.support.core import inspections
 from tests.support.core.expectations_world import Expecting
 from tests.support.core.machine_world import content, path
@@ -311,3 +313,19 @@ async def test_the_preview_names_the_trash_entries_from_which_users_can_still_re
     for where, version in entries:
         await w.recall(where, version=int(version))
     assert w.users_trash() == []
+
+
+async def test_the_files_of_a_directory_are_proposed_in_groups_and_the_progress_is_reported(w):
+    async def execute_all(commands, timeout_s):
+        (route,) = (one for one in w.api.operations() if one.method == "GET" and one.path.endswith("file/remove"))
+        progress = await route.handler(SimpleNamespace(query={"path": "/ann/d"}))
+        groups.append((len(commands), progress["done"]))
+        return [w.apply(command) for command in commands]
+
+    groups = []
+    w.ok(c.Mkdir(w.ann, (b"d",)))
+    for number in range(MAX_TOGETHER + 2):
+        w.send(f"d/{number}")
+    w.execute_all = execute_all
+    assert (await w.recall("/ann/d", recursive=True))["files"] == MAX_TOGETHER + 2
+    assert groups == [(MAX_TOGETHER, 0), (2, MAX_TOGETHER)]

@@ -22,6 +22,9 @@ class Recalling(Indexed):
     async def execute(self, command, timeout_s):
         return self.apply(command)
 
+    async def execute_all(self, commands, timeout_s):
+        return [await self.execute(command, timeout_s) for command in commands]
+
     async def barrier(self):
         pass
 
