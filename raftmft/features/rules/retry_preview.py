@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 from raftmft.core.as2.messages import NOT_MADE, REFUSED, UNKNOWN
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules import retries
 from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.event import ALL_FILES, HELD, StepRecord
 from raftmft.core.rules.events import FAILED, Event
-from raftmft.core.rules.file_lists import BATCH, options_of
+from raftmft.core.rules.file_lists import BATCH, Spec, options_of
 from raftmft.core.rules.store import NOTIFICATIONS, StoredRule, kind_of
 from raftmft.node.config.impact import Impact, some_of
 from raftmft.outbound.push_link import ASK_PARTNER, UNKNOWN_OUTCOME
@@ -38,6 +40,9 @@ class RetryPreview:
         self._machine = machine
         self._lines: dict[tuple[int, str], list[str]] = {}
         self._warnings: dict[str, list[str]] = {}
+        self._spec_of = cache(machine.rules.spec_of)
+        self._label = cache(self._label_of)
+        self._records: dict[tuple[object, ...], list[StepRecord]] = {}
 
     def add(self, event: Event) -> None:
         """Adds the effects for one unfinished event."""
@@ -53,22 +58,29 @@ class RetryPreview:
         if machine.rules.is_disabled(event.rule):
             self._warn(f"Rule {event.rule} is disabled, so nothing runs until you enable it for", name)
         after = machine.events.after_retry(event, rule)
-        records = retries.records_now(after, rule.spec)[: len(rule.spec["actions"])]
+        records = self._records_of(after, rule.spec)[: len(rule.spec["actions"])]
         self._add_actions(event, rule, after.step, records, name)
         self._add_outcomes(event, records, name)
+
+    def _records_of(self, event: Event, spec: Spec) -> list[StepRecord]:
+        """Most events of a rule have stopped at the same point, and so have the same records."""
+        key = event.version, event.step, event.files_done, event.progress, event.records
+        if key not in self._records:
+            self._records[key] = retries.records_now(event, spec)
+        return self._records[key]
 
     def _add_actions(
         self, event: Event, rule: StoredRule, first_step: int, records: list[StepRecord], name: str
     ) -> None:
-        old = self._machine.rules.spec_of(event.version)
-        before = retries.records_now(event, old)
+        old = self._spec_of(event.version)
+        before = self._records_of(event, old)
         finished = zip(old["actions"], before, strict=False)
         unfinished = {record.work for record in before if not record.files}
         former_inputs = {(record.work, record.source) for record in before}
         kept = {record.work for record in records if record.files}
         obsolete = {kind_of(action) for action, record in finished if record.files and record.work not in kept}
         for step, (action, record) in enumerate(zip(rule.spec["actions"], records, strict=False)):
-            label = f"Action {step + 1} ({self._label(rule.version, step, action)})"
+            label = f"Action {step + 1} ({self._label(rule.version, step)})"
             verb = "sends" if kind_of(action) == "push" else "runs for"
             if record.files and not retries.is_skipped(rule.spec, step) and step >= first_step:
                 verb = "only rebuilds its result for"
@@ -110,7 +122,8 @@ class RetryPreview:
     def _warn(self, text: str, name: str) -> None:
         self._warnings.setdefault(text, []).append(name)
 
-    def _label(self, version: int, step: int, action: dict[str, str]) -> str:
+    def _label_of(self, version: int, step: int) -> str:
+        action = self._spec_of(version)["actions"][step]
         destination = label_of(self._machine.events.destinations.target(version, step).name)
         where = destination or clipped(options_of(action["line"]).get("to", ""))
         kind = kind_of(action)

@@ -1,14 +1,16 @@
 """What `event retry` sends after a rule was changed. `push` only records what it would send."""
 
 import json
+import shlex
 from dataclasses import asdict, replace
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.levels import CURRENT, RELEASE_0_5
+from raftmft.core.rules import retries
 from raftmft.core.rules.batches.store import IN_LINE
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.features.rules.batches import BatchScheduler
@@ -252,3 +254,16 @@ async def test_a_batch_goes_on_after_a_file_that_the_partner_confirms(node):
     _, error = await node.events.refused("POST", RETRY, {"id": 1, "delivered": True})
     assert error == "event 1 has not failed at a push whose outcome is unknown"
     assert await node.retry() == "done" and node.sent == ["a", "b", "c", "d", "all.done"]
+
+
+async def test_the_preview_analyzes_a_rule_once_for_events_that_have_failed_alike(node, monkeypatch):
+    await node.rule(COPY, ERP, names="*.csv", path="/ann/in")
+    node.ok(c.Mkdir(node.session, (b"in",)))
+    for number in range(1, 6):
+        node.upload(b"in/%d.csv" % number, b"data")
+        node.refused = {f"erp/{number}.csv"}
+        assert (await node.attempt(number)).state == "failed"
+    monkeypatch.setattr(retries, "blank_records", analyses := Mock(wraps=retries.blank_records))
+    monkeypatch.setattr(shlex, "split", splits := Mock(wraps=shlex.split))
+    assert "1.csv" in (await node.preview("rule=r"))["lines"][0]
+    assert (analyses.call_count, splits.call_count) == (1, 0)
