@@ -9,6 +9,7 @@ The node first sends an order: a Task, and how to reach the server. The process 
     checkpoint TEXT is a note that the node also tries to save now
     save TEXT       is answered once the progress is committed; otherwise the node kills the process
     not ahead       says that the server does not let the process write ahead
+    collected TEXT  is the progress, without a scope, of a file that was written ahead and has disappeared
     done TEXT       is the last note: the file is delivered
     end TEXT FAULT  ends the order. TEXT is the error or "", and FAULT says what has failed.
 
@@ -246,10 +247,6 @@ class PushJournal:
     def confirm_session(self) -> None:
         """Reports that the server answers. A reused session must not change anything before that."""
         self._node.send("alive")
-
-    def stop_working_ahead(self) -> None:
-        """Asks the node to send no further files ahead."""
-        self._node.send("not ahead")
 
     def note(self, progress: PushProgress) -> None:
         """Has the node save the progress if this attempt fails."""

@@ -4,7 +4,8 @@ Nothing here changes a target. A file that was written ahead has a temporary nam
 with the stage AHEAD. Only this process ever renames it: any other attempt removes it, and starts again.
 
 The node sends such files only for a directory to which this session has just delivered. A server that collects
-temporary files as soon as they are closed therefore gets none.
+temporary files as soon as they are closed therefore gets none. One that collects them now and then makes a delivery
+fail, and the process then reports which other files are gone, so that none is sent twice.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from typing import Protocol
 
 from blake3 import blake3
 
-from raftmft.outbound.push_link import MAX_CLEANUP_S, PushError, PushJournal, PushProgress, PushStage
+from raftmft.child.link import ChildLink
+from raftmft.outbound.push_link import MAX_CLEANUP_S, PushError, PushProgress, PushStage, progress_text
 
 MAX_RESULT_AGE_S = 1.0
 """After this time, a target is looked up again. That also shows whether an idle connection has been dropped."""
@@ -32,8 +34,8 @@ class Writer(Protocol):
     async def write(self, path: bytes, content: bytes) -> None:
         """Creates a file, and closes it."""
 
-    async def remove(self, path: bytes) -> None:
-        """Removes a file if it exists and the server allows that."""
+    async def remove(self, path: bytes) -> bool:
+        """Removes a file if the server allows that. Returns False if it does not exist."""
 
 
 class WriteAhead:
@@ -43,23 +45,29 @@ class WriteAhead:
     session keeps that limit. A failure without any other write ends writing ahead, and the deliveries report it.
     """
 
-    def __init__(self, writer: Writer) -> None:
+    def __init__(self, node: ChildLink, writer: Writer) -> None:
+        self._node = node
         self._writer = writer
         self._max_writes = writer.max_writes
         self._writes = 0
         self._write_ended = asyncio.Condition()
         self._files: dict[bytes, asyncio.Task[PushProgress | None]] = {}
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether all files have been taken."""
+        return not self._files
+
     def add(self, path: bytes, content: bytes) -> None:
         """Starts writing a file."""
         self._files[path] = asyncio.create_task(self._write(path, content))
 
-    async def take(self, path: bytes, journal: PushJournal) -> PushProgress | None:
+    async def take(self, path: bytes) -> PushProgress | None:
         """Returns the stage CLOSING of a file that is complete, or None. The caller must rename or remove the file."""
         if path not in self._files:
             return None
         if not (written := await self._files.pop(path)):
-            journal.stop_working_ahead()
+            self._node.send("not ahead")
         return written
 
     async def wait_for_writes(self) -> None:
@@ -71,8 +79,14 @@ class WriteAhead:
         self._max_writes = 0
         with suppress(TimeoutError, PushError):
             async with asyncio.timeout(MAX_CLEANUP_S):
-                await self.wait_for_writes()
-                await asyncio.gather(*map(self._writer.remove, self._files))
+                await asyncio.gather(*map(self._remove, self._files))
+
+    async def _remove(self, path: bytes) -> None:
+        write = self._files[path]
+        await asyncio.wait([write], timeout=MAX_CLEANUP_S / 2)
+        written = write.result() if write.done() else None
+        if not await self._writer.remove(path) and written:
+            self._node.send("collected", progress_text("", written))
 
     async def _write(self, path: bytes, content: bytes) -> PushProgress | None:
         while await self._begin_write():
@@ -112,10 +126,14 @@ class LookAhead[T]:
             self._target = target
             self._expiry_s = time.monotonic() + MAX_RESULT_AGE_S
 
+    def discard(self) -> None:
+        """Must precede a delivery that does not call `take`, because that may change the target."""
+        self._target = b""
+
     async def take(self, target: bytes) -> T | None:
         """Returns a recent result for this target, or None if the caller must look it up itself."""
         is_wanted = target == self._target
-        self._target = b""
+        self.discard()
         left_s = self._expiry_s - time.monotonic()
         if self._latest is None or not is_wanted or left_s <= 0:
             return None

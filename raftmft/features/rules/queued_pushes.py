@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.corrections.commands import PushesReserve
 from raftmft.core.rules.events import Event
 from raftmft.core.rules.file_lists import BATCH
@@ -46,13 +47,17 @@ class QueuedPushes:
             key, facts = self._describe(event)
             self._numbers[key] = number
             content = partial(self._contents.read, event.content)
-            yield replace(running, key=key, facts=facts, content=content, progress=event.progress)
+            save = partial(self._save_one, event)
+            yield replace(running, key=key, facts=facts, content=content, progress=event.progress, save_progress=save)
 
     async def save_progress(self, texts: Mapping[str, str]) -> set[str]:
         """See ActionQueue."""
         numbers = tuple(self._numbers[key] for key in texts)
         value = await self._epoch.value(PushesReserve(numbers, tuple(f"push {text}" for text in texts.values())))
         return {key for key in texts if self._numbers[key] in value["events"]}
+
+    async def _save_one(self, event: Event, text: str) -> None:
+        await self._epoch.value(EventProgress(event.id, event.turn, f"push {text}"))
 
     def _is_ready(self, event: Event) -> bool:
         is_untouched = not (event.turn or event.step or event.records or event.hold)

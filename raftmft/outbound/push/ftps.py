@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import replace
 
+from raftmft.child.link import ChildLink
 from raftmft.outbound.push.sequential import SequentialDelivery
 from raftmft.outbound.push_link import PushError, PushProgress, PushStage, shown
-from raftmft.outbound.remote.base import FileError, RemoteError
+from raftmft.outbound.remote.base import FileError, NotFound, RemoteError
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.ftps import FtpsRemote
 from raftmft.outbound.remote.ftps_control import can_send
@@ -25,13 +25,13 @@ class FtpsWriter:
     max_writes = 2
     """A write takes about twice as many round trips as a rename with its checks, so more sessions would gain little."""
 
-    def __init__(self, endpoint: Endpoint, remote: FtpsRemote) -> None:
+    def __init__(self, node: ChildLink, endpoint: Endpoint, remote: FtpsRemote) -> None:
         self._endpoint = endpoint
         self._remote = remote
         self._threads = ThreadPoolExecutor(self.max_writes)
         self._idle: list[FtpsRemote] = []
         self._has_failed = False
-        self.files = WriteAhead(self)
+        self.files = WriteAhead(node, self)
 
     async def write(self, path: bytes, content: bytes) -> None:
         """See Writer. After a failure, it leaves the server's sessions to the deliveries of other files."""
@@ -48,14 +48,16 @@ class FtpsWriter:
             if self._has_failed:
                 self.close()
 
-    async def remove(self, path: bytes) -> None:
+    async def remove(self, path: bytes) -> bool:
         """See Writer."""
         try:
-            with suppress(FileError):
-                self._remote.begin_push()
-                self._remote.remove(path)
+            self._remote.begin_push()
+            self._remote.remove(path)
+        except FileError as error:
+            return not isinstance(error, NotFound)
         except RemoteError as error:
             raise PushError(str(error)) from None
+        return True
 
     def close(self) -> None:
         """Ends the idle sessions."""
@@ -90,11 +92,13 @@ class FtpsDelivery(SequentialDelivery[FtpsRemote]):
         if self._journal.progress.stage != PushStage.AHEAD or not await self._deliver_written_file(writer.files):
             writer.close()
             await self.deliver()
+        if writer.files.is_empty:
+            writer.close()
 
     async def _deliver_written_file(self, ahead: WriteAhead) -> bool:
         """Renames the file that was written ahead. If that needs any decision, it removes it and returns False."""
         temporary = self._beside(self._journal.progress.temporary)
-        if written := await ahead.take(temporary, self._journal):
+        if written := await ahead.take(temporary):
             target = self._look_up_target()
             self._journal.confirm_session()
             if not target.entry or self._task.overwrite:

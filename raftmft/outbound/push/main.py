@@ -54,7 +54,7 @@ class PushSession(AsyncExitStack):
 
             if self._client is None:
                 self._client = self.enter_context(closing(FtpsRemote(endpoint, lambda step, detail: None)))
-                self._writer = self.enter_context(closing(FtpsWriter(endpoint, self._client)))
+                self._writer = self.enter_context(closing(FtpsWriter(self._node, endpoint, self._client)))
                 self.push_async_callback(self._writer.files.aclose)
             self._directory = posixpath.dirname(bytes.fromhex(task.target))
             await FtpsDelivery(self._client, task, source, journal).deliver_with(self._writer)

@@ -8,8 +8,9 @@ from functools import partial
 
 import asyncssh
 
+from raftmft.child.link import ChildLink
 from raftmft.outbound.push_link import MAX_FILES_AHEAD, PushError, reason_of
-from raftmft.outbound.sftp.transfer import close_file, look_up, refusal_of
+from raftmft.outbound.sftp.transfer import NOT_FOUND, close_file, look_up, refusal_of
 from raftmft.outbound.work_ahead import LookAhead, WriteAhead
 
 
@@ -18,9 +19,9 @@ class SftpAhead:
 
     max_writes = MAX_FILES_AHEAD
 
-    def __init__(self, sftp: asyncssh.SFTPClient) -> None:
+    def __init__(self, node: ChildLink, sftp: asyncssh.SFTPClient) -> None:
         self._sftp = sftp
-        self.files = WriteAhead(self)
+        self.files = WriteAhead(node, self)
         self.targets = LookAhead(partial(look_up, sftp, strict=True))
 
     async def write(self, path: bytes, content: bytes) -> None:
@@ -34,10 +35,10 @@ class SftpAhead:
                 raise error
             await close_file(file)
 
-    async def remove(self, path: bytes) -> None:
+    async def remove(self, path: bytes) -> bool:
         """See Writer."""
         with _as_push_error():
-            await refusal_of(self._sftp.remove(path))
+            return not isinstance(await refusal_of(self._sftp.remove(path)), NOT_FOUND)
 
     async def _fill(self, file: asyncssh.SFTPClientFile, content: bytes) -> None:
         await file.write(content, 0)

@@ -61,6 +61,7 @@ class Delivery:
         """Delivers the file, or finishes what an earlier attempt began."""
         if self._journal.progress.stage == PushStage.AHEAD and await self._deliver_written_file():
             return
+        self._ahead.targets.discard()
         await self._ahead.files.wait_for_writes()
         was_closed = await self._transfer.check_progress()
         order = self._order
@@ -97,7 +98,7 @@ class Delivery:
         """Renames the file that was written ahead. If that needs any decision, it removes it and returns False."""
         order = self._order
         temporary = self._beside(self._journal.progress.temporary)
-        if written := await self._ahead.files.take(temporary, self._journal):
+        if written := await self._ahead.files.take(temporary):
             target = await self._ahead.targets.take(self._target)
             target = target or await look_up(self._sftp, self._target, strict=not order.overwrite)
             self._journal.confirm_session()

@@ -44,7 +44,7 @@ class SftpSession(AsyncExitStack):
         async def run(work: Callable[[Delivery], Awaitable[None]]) -> None:
             if self._sftp is None:
                 self._sftp = await start_sftp(await self.enter_async_context(await log_in(order, self._names)))
-                self._ahead = SftpAhead(self._sftp)
+                self._ahead = SftpAhead(self._node, self._sftp)
                 self.push_async_callback(self._ahead.files.aclose)
             self._directory = posixpath.dirname(bytes.fromhex(order.target))
             try:

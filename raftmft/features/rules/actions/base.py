@@ -114,7 +114,7 @@ class ActionQueue(Protocol):
     """The events that wait for a running action, and will then perform the same one."""
 
     def jobs(self, running: ActionJob, limit: int) -> Iterator[ActionJob]:
-        """Yields the next ones in their order. Only their key, facts, content and progress are their own."""
+        """Yields the next ones in their order. They differ in key, facts, content, and progress."""
 
     async def save_progress(self, texts: Mapping[str, str]) -> set[str]:
         """Commits the first progress of jobs by their keys, and returns those that had none. Raises RaftmftError."""

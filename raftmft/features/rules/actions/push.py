@@ -46,7 +46,7 @@ from raftmft.node.egress import allowed_addresses, credential_programs, proxies
 from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.runtime import children
 from raftmft.outbound.push_link import Fault, PushStage, parsed_progress
-from raftmft.outbound.remote.endpoint import AS2, BUCKETS, DIRECTORY, FTPS, SFTP, Endpoint
+from raftmft.outbound.remote.endpoint import AS2, BUCKETS, DIRECTORY, SFTP, Endpoint
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
@@ -178,7 +178,7 @@ class _Link:
         child = pusher.child
         while True:
             async with aclosing(self._job.content()) as content:
-                while (request := await child.receive()) != ["rewind"]:
+                while (request := await pusher.receive()) != ["rewind"]:
                     match request:
                         case ["end", error, fault]:
                             return error, fault
@@ -186,8 +186,6 @@ class _Link:
                             first_answer.deadline = math.inf
                             self._logging_in.close()
                             self._job.connected()
-                        case ["not ahead"]:
-                            push_pool.current().pause_working_ahead(pusher.account)
                         case ["read"]:
                             await child.send(await _next_piece(content))
                         case ["save", progress]:
@@ -288,17 +286,12 @@ def _account_and_key(job: ActionJob, endpoint: Endpoint | None, order: dict[str,
 
 
 async def _work_ahead(options: Options, job: ActionJob, endpoint: Endpoint | None, pusher: push_pool.Pusher) -> None:
-    """Only SFTP needs no further connection for this. The others must not take one that a delivery may need."""
-    pool = push_pool.current()
+    """Only SFTP needs no further connection for this, so the others do not if the number of those is limited."""
     kind = endpoint.kind if endpoint else SFTP
-    if job.queue is None or kind == DIRECTORY or not pool.may_work_ahead(pusher.account):
+    if job.queue is None or kind == DIRECTORY or not (kind in BUCKETS or is_yes(options, "temporary")):
         return
-    if kind != SFTP and job.machine.events.destinations.limit(CONNECTION_PREFIX + options["connection"]):
-        return
-    if kind == FTPS and pool.running[pusher.account] > 1:
-        return
-    if kind in BUCKETS or is_yes(options, "temporary"):
-        await push_ahead.work_ahead(pusher, job, partial(_placement, options, endpoint), kind in BUCKETS)
+    if kind == SFTP or not job.machine.events.destinations.limit(CONNECTION_PREFIX + options["connection"]):
+        await push_ahead.work_ahead(job, partial(_placement, options, endpoint), kind, pusher)
 
 
 async def _deliver(
@@ -307,6 +300,7 @@ async def _deliver(
     """Like `_Link.run`, with a kept process or a new one."""
 
     async def start() -> push_pool.Pusher:
+        await pool.wait_for_extra_sessions(account)
         return push_pool.Pusher(account, key, await _start(endpoint))
 
     pool = push_pool.current()
@@ -325,7 +319,7 @@ async def _deliver(
             if is_mount:
                 return await link.run(kept, order)
             job.connected()
-            first_answer_s = math.inf if kept.ahead else pool.first_answer_s  # its writes may fill a slow line
+            first_answer_s = pool.first_answer_s + kept.bytes_ahead / push_pool.MIN_BYTES_PER_S
             reason, fault = await link.run(kept, order | {"is_reused": True}, first_answer_s)
             if link.is_delivered or fault in (Fault.FINAL, Fault.LOGIN):
                 return reason, fault

@@ -14,13 +14,16 @@ from typing import Any
 import trio
 
 from raftmft.errors import RaftmftError
+from raftmft.features.rules.actions import push_pool
 from raftmft.features.rules.actions.base import ActionJob
 from raftmft.features.rules.actions.push_pool import Pusher, QueuedFile
 from raftmft.node.egress.errors import Failed
 from raftmft.outbound.push_link import MAX_FILES_AHEAD, PushProgress, PushStage, progress_text
+from raftmft.outbound.remote.endpoint import BUCKETS, FTPS
 
 MAX_FILE_BYTES = 1 << 20
-MAX_BYTES_AHEAD = 4 << 20
+MAX_BYTES_AHEAD = 2 << 20
+MIN_FILES_FOR_LOGIN = 4
 MAX_PREPARATION_S = 2.0
 """The outcome of the delivered file is reported only after this work."""
 
@@ -35,19 +38,25 @@ def next_target(pusher: Pusher, target: str) -> str:
     return "" if is_same else following
 
 
-async def work_ahead(pusher: Pusher, job: ActionJob, place: Callable[[ActionJob], Placement], is_bucket: bool) -> None:
+async def work_ahead(job: ActionJob, place: Callable[[ActionJob], Placement], kind: str, pusher: Pusher) -> None:
     """Adds further files once the process has used half of its own. Call this after it has delivered `job`.
 
     It raises no errors, because the files are delivered anyway, and their own attempts report what is wrong.
     """
-    if job.queue is None or 2 * len(pusher.ahead) > MAX_FILES_AHEAD:
-        return
-    with trio.move_on_after(MAX_PREPARATION_S), suppress(Failed, RaftmftError, OSError):
-        chosen = _choose(pusher, job, place, is_bucket)
-        if is_bucket:
-            pusher.ahead.update((one["scope"], QueuedFile(one["target"], 0)) for _, one in chosen)
-        elif chosen:
-            await _send(pusher, job, chosen)
+    pool = push_pool.current()
+    has_space = 2 * len(pusher.ahead) <= MAX_FILES_AHEAD
+    needs_sessions = kind == FTPS
+    is_in_the_way = needs_sessions and pool.running[pusher.account] > 1
+    if has_space and pool.may_work_ahead(pusher.account) and not is_in_the_way:
+        with trio.move_on_after(MAX_PREPARATION_S), suppress(Failed, RaftmftError, OSError):
+            chosen = _choose(pusher, job, place, kind in BUCKETS)
+            if kind in BUCKETS:
+                for other, placement in chosen:
+                    pusher.ahead[placement["scope"]] = QueuedFile(placement["target"], 0, other.save_progress)
+            elif len(chosen) >= (MIN_FILES_FOR_LOGIN if needs_sessions and not pusher.ahead else 1):
+                await _send(pusher, job, chosen)
+    if needs_sessions:
+        pool.note_extra_sessions(pusher.account, bool(pusher.ahead))
 
 
 def _choose(
@@ -56,7 +65,7 @@ def _choose(
     """Stops at the first file that does not qualify, so that no later file takes its space on the server."""
     assert job.queue is not None
     chosen: list[tuple[ActionJob, Placement]] = []
-    free_bytes = MAX_BYTES_AHEAD - sum(file.size for file in pusher.ahead.values())
+    free_bytes = MAX_BYTES_AHEAD - pusher.bytes_ahead
     directory = _directory_of(place(job))
     for other in job.queue.jobs(job, MAX_FILES_AHEAD):
         placement = place(other)
@@ -83,7 +92,7 @@ async def _send(pusher: Pusher, job: ActionJob, chosen: list[tuple[ActionJob, Pl
     files = []
     for (other, placement), content in zip(chosen, contents, strict=True):
         if other.key in saved:
-            pusher.ahead[placement["scope"]] = QueuedFile(placement["target"], len(content))
+            pusher.ahead[placement["scope"]] = QueuedFile(placement["target"], len(content), other.save_progress)
             files.append([_name_of(placement), content])
     with trio.CancelScope(shield=True):  # half a message would break the link
         await pusher.child.send("ahead", files)

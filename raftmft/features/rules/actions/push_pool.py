@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from typing import Any
 from weakref import WeakValueDictionary
 
 import trio
 
+from raftmft.errors import RaftmftError
 from raftmft.node.runtime import children
-from raftmft.outbound.push_link import MAX_CLEANUP_S
+from raftmft.outbound.push_link import MAX_CLEANUP_S, PushProgress, parsed_progress, progress_text
 
 MAX_IDLE_PROCESSES = 32
 """The most sessions that a member keeps open for further pushes. Each has its own process."""
@@ -24,7 +26,10 @@ MAX_IDLE_S = 2.0
 MAX_AGE_S = 15 * 60.0
 MAX_FIRST_ANSWER_S = 3.0
 """A kept connection that is silent for this long is replaced. On a slow server, that costs only a login."""
+MIN_BYTES_PER_S = 32 << 10
+"""The first answer may also have to wait for the files that are written ahead."""
 MAX_LOGOUT_S = 2.0
+MAX_SESSION_WAIT_S = 30.0
 MAX_AHEAD_S = 60.0
 """A file that was written ahead and is not used in this time may never be, so a logout removes it."""
 AHEAD_PAUSE_S = 5 * 60.0
@@ -37,6 +42,7 @@ class QueuedFile:
 
     target: str
     size: int
+    save_progress: Callable[[str], Awaitable[None]]
     since_s: float = field(default_factory=trio.current_time)
 
 
@@ -51,6 +57,11 @@ class Pusher:
     ahead: dict[str, QueuedFile] = field(default_factory=dict)
     """By scope, in the order of their queue."""
 
+    @property
+    def bytes_ahead(self) -> int:
+        """The size of the files that it was sent ahead."""
+        return sum(file.size for file in self.ahead.values())
+
     async def log_out(self) -> None:
         """Ends the session properly, and then the process. It works in a cancelled task."""
         limit_s = MAX_LOGOUT_S
@@ -61,7 +72,26 @@ class Pusher:
             with trio.move_on_after(limit_s, shield=True), suppress(children.ChildFailed):
                 await self.child.send()
                 while True:  # until it exits
-                    await self.child.receive()
+                    await self.receive()
+        if self.ahead:
+            current().note_extra_sessions(self.account, False)
+
+    async def receive(self) -> list[Any]:
+        """Returns the process's next message that is not about the files ahead. Raises ChildFailed."""
+        while True:
+            match message := await self.child.receive():
+                case ["not ahead"]:
+                    current().pause_working_ahead(self.account)
+                case ["collected", text]:
+                    await self._save_collected(parsed_progress(text))
+                case _:
+                    return message
+
+    async def _save_collected(self, progress: PushProgress) -> None:
+        for scope, file in self.ahead.items():
+            if scope in progress.temporary:
+                with suppress(RaftmftError):
+                    await file.save_progress(progress_text(scope, progress))
 
     async def abort(self) -> None:
         """Ends a process in the middle of an order. It may first remove the files that it has written ahead."""
@@ -90,6 +120,7 @@ class PushPool:
     running: Counter[str] = field(default_factory=Counter)
     """The number of pushes in progress, by account."""
     _works_ahead_from_s: dict[str, float] = field(default_factory=dict)
+    _extra_sessions_closed: dict[str, trio.Event] = field(default_factory=dict)
     _idle: dict[Pusher, trio.Event] = field(default_factory=dict)
     """Each event is set when its process is taken."""
 
@@ -118,6 +149,19 @@ class PushPool:
     def pause_working_ahead(self, account: str) -> None:
         """See AHEAD_PAUSE_S."""
         self._works_ahead_from_s[account] = trio.current_time() + AHEAD_PAUSE_S
+
+    def note_extra_sessions(self, account: str, are_open: bool) -> None:
+        """Records whether a process has logged in more than once to write ahead."""
+        if are_open:
+            self._extra_sessions_closed.setdefault(account, trio.Event())
+        elif account in self._extra_sessions_closed:
+            self._extra_sessions_closed.pop(account).set()
+
+    async def wait_for_extra_sessions(self, account: str) -> None:
+        """Precedes a login, which they could make exceed the server's limit. They end once a second push is running."""
+        if account in self._extra_sessions_closed:
+            with trio.move_on_after(MAX_SESSION_WAIT_S):
+                await self._extra_sessions_closed[account].wait()
 
     @asynccontextmanager
     async def borrowed(self, account: str, module: str, imports: Sequence[str]) -> AsyncIterator[children.Child]:

@@ -1,18 +1,23 @@
 """The next files of a queue are written ahead, get their names in order, and leave nothing behind."""
 
+import asyncio
 import json
 import math
 import shlex
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, call
 
 import pytest
 import trio
+import trio.testing
 from asyncssh import SFTPFailure
 
 from raftmft.core import commands as c
 from raftmft.features.connections import endpoints
 from raftmft.features.rules import corrections
-from raftmft.features.rules.actions import push_pool
+from raftmft.features.rules.actions import push, push_pool
 from raftmft.outbound.push_link import MAX_FILES_AHEAD
+from raftmft.outbound.work_ahead import WriteAhead
 from tests.support.cluster.harness import wait_for
 from tests.support.core.machine_world import WAIT_MS
 from tests.support.partners.directories import on_minio
@@ -58,6 +63,12 @@ class Sender(Node):
     def queue(self, names):
         for name in names:
             self.upload(name.encode(), name.encode())
+        self.now_ms += WAIT_MS + 1
+
+    def upload_as_bob(self, name):
+        self.ok(c.UserAdd("bob"))
+        self.session = self.login("bob")
+        self.upload(name.encode(), b"from bob")
         self.now_ms += WAIT_MS + 1
 
     async def deliver(self, first=1, last=None):
@@ -195,11 +206,71 @@ async def test_two_files_for_one_target_are_compared(sender, remote, monkeypatch
     assert remote.files() == {"a": b"a.1", "b": b"b.1"}
 
 
+async def test_a_look_up_does_not_outlive_another_delivery(sender, remote, monkeypatch):
+    monkeypatch.setattr(Files, "rename", Files.posix_rename)
+    await sender.to_sftp(remote, NAMES[:3])
+    sender.upload_as_bob(NAMES[2])
+    await sender.deliver(last=2)
+    await sender.deliver(first=4)
+    assert "different content" in (await sender.attempt(3)).error
+    assert remote.files()[NAMES[2]] == b"from bob"
+
+
+async def test_collected_temporary_files_are_not_sent_again(sender, remote):
+    await sender.to_sftp(remote)
+    await sender.deliver(last=1)
+    await wait_for_files_ahead(remote)
+    for name in remote.files():
+        remote.collect(name)
+    for number in (2, 3):
+        assert "the outcome is unknown" in (await sender.attempt(number)).error
+    assert not remote.files()
+
+
+async def test_a_write_that_hangs_does_not_prevent_the_cleanup():
+    async def write(path, content):
+        if path == b"slow":
+            await asyncio.Event().wait()
+
+    async def log_out():
+        files = WriteAhead(None, writer)
+        files.add(b"slow", b"")
+        files.add(b"quick", b"")
+        await asyncio.sleep(0)
+        await files.aclose()
+
+    writer = SimpleNamespace(max_writes=2, write=write, remove=AsyncMock())
+    await trio.to_thread.run_sync(asyncio.run, log_out())
+    assert writer.remove.await_args_list == [call(b"quick"), call(b"slow")]
+
+
+async def test_a_second_ftps_sender_logs_in_after_the_extra_sessions(sender, pool, monkeypatch):
+    start = push._start
+    delivered_at_start = []
+
+    async def note_start(endpoint):
+        delivered_at_start.append(sum(command.startswith("RNTO") for command in server.commands))
+        return await start(endpoint)
+
+    monkeypatch.setattr(push, "_start", note_start)
+    with ScriptedServer() as server:
+        await sender.to_connection(server.endpoint, NAMES[:8])
+        sender.upload_as_bob("b")
+        await sender.deliver(last=1)
+        pusher = pool.take(f"u@127.0.0.1:{server.endpoint.port}")  # as if it were delivering the second file
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(sender.deliver, 9)
+            await trio.testing.wait_all_tasks_blocked()
+            await pool.release(pusher)
+            await sender.deliver(2, 8)
+        assert delivered_at_start == [0, 8]
+
+
 async def test_a_changed_rule_does_not_deliver_what_was_written_ahead(sender, remote, pool):
     await sender.to_sftp(remote, NAMES[:2], "to={{sent_name}}")
     await sender.deliver(last=1)
-    [push] = (await sender.api.get(f"{RULES}/r"))["actions"]
-    await sender.api.do("PATCH", f"{RULES}/r", {"actions": ["convert from=utf-8 charset=utf-16-le", push]})
+    [action] = (await sender.api.get(f"{RULES}/r"))["actions"]
+    await sender.api.do("PATCH", f"{RULES}/r", {"actions": ["convert from=utf-8 charset=utf-16-le", action]})
     sender.ok(c.EventsFollow(sender.machine.events.get(2).member, (2,)))
     await sender.deliver(first=2)
     assert remote.files() == contents(NAMES[:1]) | {NAMES[1]: NAMES[1].encode("utf-16-le")}
