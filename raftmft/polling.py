@@ -5,7 +5,8 @@ message does. Here, one task waits for all watched descriptors. It calls the cal
 is one *batch*, and then the hooks that finish the batch's work, such as one round of Raft for all of its messages.
 While descriptors stay readable, it serves further batches for up to SLICE_S before trio's tasks and timers run again.
 While trio has nothing else to do, the task does not return to the loop between batches at all. It sleeps in the loop's
-place, and gives way as soon as a task, a timer or a descriptor of trio is due (`_IdleLoop`).
+place, and gives way as soon as a task, a timer or a descriptor of trio is due (`_IdleLoop`). The periodic steps
+of wakeups.py need no task, so it calls them itself.
 
 Every callback belongs to a `Watch`, and the task that waits for that watch receives the callback's exception. The
 epoll descriptor and its task exist only while something is watched, so a poller is neither started nor closed, and it
@@ -22,6 +23,8 @@ from time import monotonic
 from typing import Any
 
 import trio
+
+from raftmft.wakeups import serve_beat
 
 SLICE_S = 0.001
 """After this time, no further batch begins until trio's loop has run."""
@@ -74,7 +77,7 @@ class Poller:
         if epoll.closed:
             return
         fd = epoll.fileno()
-        idle_loop = _IdleLoop(fd)
+        idle_loop = _IdleLoop(epoll)
         while self._epoll is epoll:
             try:
                 await trio.lowlevel.wait_readable(fd)
@@ -122,13 +125,15 @@ class _RunQueue(deque[trio.lowlevel.Task]):
 
 
 class _IdleLoop:
-    """Lets the task that creates it wait for `fd` without an iteration of trio's loop, if the loop would only sleep.
+    """Lets the task that creates it wait for `epoll` without an iteration of trio's loop, if the loop would only sleep.
 
     trio has no public interface for this. With a version that lacks the private attributes, the task always waits in
     trio, which only costs more.
     """
 
-    def __init__(self, fd: int) -> None:
+    def __init__(self, epoll: select.epoll) -> None:
+        self._epoll = epoll
+        fd = epoll.fileno()
         self._only_fd = [(fd, select.POLLIN)]
         self._poll = select.poll()
         self._poll.register(fd, select.POLLIN)
@@ -146,12 +151,18 @@ class _IdleLoop:
                     self._queue = runner.runq
 
     def wait_readable(self) -> bool:
-        """Blocks until `fd` is readable and returns True, or returns False as soon as trio has anything to do."""
+        """Blocks until `epoll` is readable and returns True, or returns False as soon as trio has anything to do."""
         queue = self._queue
-        if queue or not queue.has_stepped_one or self._idle_waiters:
-            return False
-        timeout_s = self._sleep_time(self._next_deadline())
-        return timeout_s > 0 and self._poll.poll(1000 * min(timeout_s, MAX_SLEEP_S)) == self._only_fd
+        while not queue and queue.has_stepped_one and not self._idle_waiters and not self._epoll.closed:
+            deadline = self._next_deadline()
+            timeout_s = self._sleep_time(deadline)
+            if timeout_s <= 0:
+                return False
+            if events := self._poll.poll(1000 * min(timeout_s, MAX_SLEEP_S)):
+                return events == self._only_fd
+            if not serve_beat(deadline):
+                return False
+        return False
 
 
 class Watch:

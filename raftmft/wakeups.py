@@ -41,7 +41,6 @@ class _Timer:
         return Abort.SUCCEEDED
 
     async def run(self) -> None:
-        sleepers = self._sleepers
         task = trio.lowlevel.current_task()
 
         def wake(_: object) -> Abort:
@@ -53,22 +52,42 @@ class _Timer:
         while True:
             with self._alarm:
                 await trio.lowlevel.wait_task_rescheduled(wake)
-            now = trio.current_time()
-            arrived = [sleeper for sleeper in sleepers.values() if sleeper.due <= now]
-            for sleeper in arrived:
-                # Any step may cancel any task, which removes its sleeper.
-                if sleeper.task in sleepers and _is_done(sleeper) and sleeper.task in sleepers:
-                    del sleepers[sleeper.task]
-                    trio.lowlevel.reschedule(sleeper.task)
-            now = trio.current_time()  # so that slow steps are followed by a pause
-            repeating = [sleeper for sleeper in arrived if sleeper.task in sleepers]
-            due_by_period = {period_s: _beat_after(now, period_s) for period_s in {each.period_s for each in repeating}}
-            for sleeper in repeating:
-                sleeper.due = due_by_period[sleeper.period_s]
-            self._alarm = trio.CancelScope(deadline=min([each.due for each in sleepers.values()], default=math.inf))
+            self._alarm = trio.CancelScope()
+            self._serve()
+
+    def serve_if_next(self, deadline: float) -> bool:
+        if deadline != self._alarm.deadline:
+            return False
+        self._serve()
+        return True
+
+    def _serve(self) -> None:
+        sleepers = self._sleepers
+        now = trio.current_time()
+        arrived = [sleeper for sleeper in sleepers.values() if sleeper.due <= now]
+        for sleeper in arrived:
+            # Any step may cancel any task, which removes its sleeper.
+            if sleeper.task in sleepers and _is_done(sleeper) and sleeper.task in sleepers:
+                del sleepers[sleeper.task]
+                trio.lowlevel.reschedule(sleeper.task)
+        now = trio.current_time()  # so that slow steps are followed by a pause
+        repeating = [sleeper for sleeper in arrived if sleeper.task in sleepers]
+        due_by_period = {period_s: _beat_after(now, period_s) for period_s in {each.period_s for each in repeating}}
+        for sleeper in repeating:
+            sleeper.due = due_by_period[sleeper.period_s]
+        self._alarm.deadline = min([each.due for each in sleepers.values()], default=math.inf)
 
 
 _TIMER = trio.lowlevel.RunVar[_Timer | None]("timer", default=None)
+
+
+def serve_beat(deadline: float) -> bool:
+    """If `deadline`, which has passed, is that of the timer, does its work without an iteration of trio's loop.
+
+    Returns whether it was. It is for the task that sleeps in the loop's place (polling.py).
+    """
+    timer = _TIMER.get()
+    return timer is not None and timer.serve_if_next(deadline)
 
 
 def _is_done(sleeper: _Sleeper) -> bool | None:
@@ -94,7 +113,7 @@ def next_beat(period_s: float) -> float:
 async def repeat(period_s: float, step: Callable[[], bool | None] | None) -> float:
     """Calls `step` at each `next_beat` until it returns True, and raises what it raises. Returns the last beat's time.
 
-    The step sees the caller's context variables, but runs in the timer's task. It is not called after cancellation.
+    The step sees the caller's context variables, but runs in another task. It is not called after cancellation.
     """
     if (timer := _TIMER.get()) is None:
         _TIMER.set(timer := _Timer())

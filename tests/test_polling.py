@@ -12,6 +12,7 @@ import trio
 import trio.testing
 
 from raftmft.polling import Poller
+from raftmft.wakeups import repeat
 from tests.support.cluster.harness import wait_for
 
 Pair = Callable[[], tuple[socket.socket, socket.socket]]
@@ -164,6 +165,37 @@ def test_messages_cost_no_iterations_of_a_loop_that_has_nothing_else_to_do(reada
 
     trio.run(main, instruments=[iterations])
     assert len(seen_at) >= 200 and len(set(seen_at)) <= 5
+
+
+def test_periodic_steps_cost_no_iterations_of_a_loop_that_has_nothing_else_to_do(readable: Pair) -> None:
+    here, there = readable()
+    iterations = Iterations()
+    seen_at: list[int] = []
+
+    def step() -> bool:
+        seen_at.append(iterations.count)
+        there.send(b"x")  # after a late beat, the next message puts the poller to sleep again
+        return len(seen_at) == 40
+
+    async def main() -> None:
+        watch = Poller().watch(here.fileno(), lambda: here.recv(1))
+        await repeat(0.01, step)
+        watch.stop()
+
+    trio.run(main, instruments=[iterations])
+    assert len(set(seen_at)) <= 20
+
+
+def test_a_periodic_step_may_stop_the_last_watch(readable: Pair) -> None:
+    here, _ = readable()
+
+    async def main() -> None:
+        watch = Poller().watch(here.fileno(), lambda: here.recv(1))
+        with trio.move_on_after(0.05):
+            await repeat(0.01, watch.stop)
+        assert watch.is_stopped
+
+    trio.run(main)
 
 
 def is_main_thread_asleep() -> bool:

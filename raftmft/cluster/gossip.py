@@ -24,6 +24,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 
 import trio
 
@@ -40,6 +41,7 @@ from raftmft.coordination.swim import (
     SwimTiming,
 )
 from raftmft.logs.lines import fields
+from raftmft.polling import Poller
 from raftmft.text.addresses import address_text
 from raftmft.wakeups import repeat
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
@@ -83,6 +85,7 @@ class Gossip:
         timing: SwimTiming | None = None,
         chance: Chance | None = None,
         by_link: Callable[[str, bytes], object] = lambda member, datagram: None,
+        poller: Poller | None = None,
         tick_s: float = TICK_S,
         resolve_failed_every_s: float = RESOLVE_FAILED_EVERY_S,
     ) -> None:
@@ -91,6 +94,7 @@ class Gossip:
         self._bind = bind
         self._directory = directory
         self._by_link = by_link
+        self._poller = poller or Poller()
         self.tick_s = tick_s
         self.resolve_failed_every_s = resolve_failed_every_s
         self.is_cut_off = False  # in a drill
@@ -201,7 +205,7 @@ class Gossip:
             self._socket = raw
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._resolve_names)
-                nursery.start_soon(self._receive)
+                nursery.start_soon(self._receive, raw)
                 nursery.start_soon(self._follow_clock)
                 task_status.started()
         finally:
@@ -223,24 +227,24 @@ class Gossip:
     def _is_alive(self, member: str) -> bool:
         return self.state_of(member) == "alive"
 
-    async def _receive(self) -> None:
-        raw = self._socket
-        assert raw is not None
+    async def _receive(self, raw: socket.socket) -> None:
         while True:
-            await trio.lowlevel.wait_readable(raw)
-            for _ in range(BURST):
-                try:
-                    datagram, stamps, _, _ = raw.recvmsg(MAX_DATAGRAM + 1, _STAMP_BYTES)
-                except BlockingIOError:
-                    break
-                except OSError as error:  # an ICMP error of an earlier send, or no buffers: the socket still works
-                    if error.errno in _CLOSED:
-                        raise
-                    self._lose(error)
-                    await trio.sleep(ERROR_PAUSE_S)
-                    break
-                if not self.is_cut_off:
-                    self._take(datagram, waited_s=_waited_s(stamps))
+            try:
+                await self._poller.watch(raw.fileno(), partial(self._receive_burst, raw)).wait()
+            except OSError as error:  # an ICMP error of an earlier send, or no buffers: the socket still works
+                if error.errno in _CLOSED:
+                    raise
+                self._lose(error)
+                await trio.sleep(ERROR_PAUSE_S)
+
+    def _receive_burst(self, raw: socket.socket) -> None:
+        for _ in range(BURST):
+            try:
+                datagram, stamps, _, _ = raw.recvmsg(MAX_DATAGRAM + 1, _STAMP_BYTES)
+            except BlockingIOError:
+                return
+            if not self.is_cut_off:
+                self._take(datagram, waited_s=_waited_s(stamps))
 
     def _take(self, datagram: bytes, *, by_link: bool = False, waited_s: float = 0.0) -> None:
         now = trio.current_time()

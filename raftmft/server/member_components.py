@@ -200,6 +200,7 @@ class MemberComponents:
             placeholder_key,
             self.level_gate.gossip_addresses,
             by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram),
+            poller=self.poller,
         )
         self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
         self.gossip.subscribe(self.view.note_gossip)

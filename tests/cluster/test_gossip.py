@@ -207,6 +207,20 @@ async def test_a_busy_event_loop_does_not_count_as_distance(monkeypatch):
         await until(lambda: cluster.nodes["a"].round_trips.known_s.get("b", 1) < 0.005)
 
 
+async def test_datagrams_wake_no_task_of_the_gossip():
+    class Steps(trio.abc.Instrument):
+        def before_task_step(self, task):
+            woken.add(task.name)
+
+    woken = set()
+    async with cluster_of("a", "b") as cluster:
+        await until(lambda: all_alive(cluster))
+        trio.lowlevel.add_instrument(steps := Steps())
+        assert await cluster.nodes["a"].answers_by_udp("b", 30)
+        trio.lowlevel.remove_instrument(steps)
+    assert not [name for name in woken if name.endswith("Gossip._receive")]
+
+
 async def test_errors_on_receiving_do_not_end_the_gossip(monkeypatch):
     async with cluster_of("a", "b") as cluster:
         await until(lambda: all_alive(cluster))
