@@ -46,6 +46,8 @@ class WriteMode(NamedTuple):
     """Not a flag of open(2): the same request of the client has already passed a read barrier."""
     is_unacknowledged: bool = False
     """Nor this: the client gets no reply before the commit, so it cannot know whether the open has happened."""
+    checked_size: int | None = None
+    """Nor this: the open is refused if a file of this size could not be published. It needs `follows_barrier`."""
 
 
 REPLACE = WriteMode(create=True, truncate=True)

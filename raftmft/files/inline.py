@@ -135,6 +135,7 @@ class InlineUploads:
                 user.new_files_in_a_row < LOOK_AHEAD_FILES and not how.is_unacknowledged,
                 how.follows_barrier,
                 how.is_unacknowledged,
+                how.checked_size,
             )
         )
         user.new_files_in_a_row = 0 if prepared is None or prepared.target.file else user.new_files_in_a_row + 1

@@ -23,6 +23,7 @@ from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.names import PARTIAL
 from raftmft.wire.worker.reads import OpenFile
 from raftmft.wire.worker.uploads import BeginUpload
+from raftmft.wire.worker.whole_files import CheckUpload
 
 STALE_SIZE = (
     "this session was told the progress of its interrupted upload as the size of this file; finish that "
@@ -90,6 +91,8 @@ class Opener:
             reported = None
         if reported is None and retried_at is None and (inline := await self._inline.open(path, how, mode)):
             return inline
+        if how.checked_size is not None:
+            await self._lookup.ask(CheckUpload(self._user.id, path, how.checked_size, None, how.follows_barrier))
         if (turn := current_turn()) is not None:
             await turn.after_commits()
             await turn.until_next()

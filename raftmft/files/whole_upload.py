@@ -81,7 +81,9 @@ class WholeUpload:
 
     async def __aenter__(self) -> WholeUpload:
         files = self._files
-        if self._is_checked_first:
+        if self._is_checked_first and self._how.follows_barrier and self._condition is None:
+            self._how = self._how._replace(checked_size=self._announced)  # saves a request to the node
+        elif self._is_checked_first:
             try:
                 await self._check()
             except FILE_ERRORS as error:

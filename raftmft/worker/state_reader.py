@@ -170,6 +170,8 @@ class _Questions:
         return self._answers.page(reader(self.view.state, request.session).user, request, time.time_ns() // 1_000_000)
 
     def _prepare(self, request: PrepareUpload, record: BoardRecord) -> Prepared | None:
+        if request.checked_size is not None:
+            return None
         prepared = answers.prepared(self.view.inline_uploads, request)
         if prepared is None or not record.uploads:
             return prepared

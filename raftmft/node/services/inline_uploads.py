@@ -16,6 +16,7 @@ from blake3 import blake3
 from raftmft.core.fs import commands as c
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse
 from raftmft.core.values import PrepareValue, PublishValue, RegisterValue
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.runtime.epoch import Epoch
@@ -60,6 +61,11 @@ class InlineUploads:
         self, worker: Worker, request: uploads.PrepareUpload, reply: Responder[uploads.Prepared | None]
     ) -> None:
         own_session(worker, request.session)
+        if request.checked_size is not None:
+            try:
+                self._machine.descriptions.check_upload(request.session, request.path, request.checked_size, None)
+            except Refuse:
+                return reply.send(None)
         if request.looks_ahead or request.follows_barrier:
             self._check_open(request, reply, is_current=request.follows_barrier)
         else:

@@ -183,7 +183,8 @@ class PrepareUpload(WorkerRequest[Prepared | None]):
     """Checks an open with CREAT. The reply is None if the open needs BeginUpload.
 
     With `looks_ahead`, the node first guesses from its local state whether the open needs a commit, and then omits the
-    barrier. The last two fields are those of files.handles.WriteMode.
+    barrier. The last three fields are those of files.handles.WriteMode. If CheckUpload would refuse `checked_size`,
+    the reply is None.
     """
 
     session: int
@@ -193,6 +194,7 @@ class PrepareUpload(WorkerRequest[Prepared | None]):
     looks_ahead: bool = False
     follows_barrier: bool = False
     is_unacknowledged: bool = False
+    checked_size: int | None = None
 
 
 @unchanging

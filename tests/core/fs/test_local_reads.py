@@ -248,6 +248,7 @@ def test_the_worker_prepares_a_new_upload_locally_unless_rules_or_a_limit_need_t
     home = it.world.stat("")["id"]
     assert prepare("new").target == UploadTarget(home, b"new", 0, 0, 0o644, "/new", None)
     assert prepare("f/new").target.label == "/:f/new" and (prepare("a"), prepare("missing/new")) == (NODE, NODE)
+    assert it.ask(PrepareUpload(it.ann, path("new"), True, 0o666, checked_size=1)) == NODE
     unapplied = c.PutFile(it.ann, prepare("new").target, content(3), b"abc", "", c.Attrs())
     it.receive(unapplied)
     assert prepare("other") != NODE and (prepare("new"), prepare("f/other")) == (NODE, NODE)

@@ -20,7 +20,7 @@ from raftmft.files.stream_upload import StreamUpload
 from raftmft.files.whole_upload import WholeUpload, announce_size
 from raftmft.node.runtime.epoch import OPERATION_LIMIT_S
 from raftmft.wire.worker.chunks import PutChunk
-from raftmft.wire.worker.uploads import EndUpload, Publish
+from raftmft.wire.worker.uploads import EndUpload, PrepareUpload, Publish, PutFile
 from raftmft.wire.worker.whole_files import CheckUpload
 from tests.support.session_model.expecting import until
 from tests.support.session_model.world import TwoNodes
@@ -122,6 +122,17 @@ def test_an_upload_through_a_follower_takes_the_expected_number_of_round_trips(r
             await follower.check_content(data)
             assert not follower.has_overwrite()
             await follower.files.remove(b"a")
+
+    run(scenario)
+
+
+def test_a_put_that_is_checked_first_takes_two_requests_to_the_node(run):
+    async def scenario(follower):
+        follower.node.serve = Mock(wraps=follower.node.serve)
+        async with WholeUpload(follower.files, b"a", 3, is_checked_first=True, how=BY_HTTPS) as upload:
+            await upload.write(memoryview(b"new"))
+            await upload.commit()
+        assert [type(call.args[0]) for call in follower.node.serve.call_args_list] == [PrepareUpload, PutFile]
 
     run(scenario)
 
