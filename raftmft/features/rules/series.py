@@ -15,6 +15,7 @@ import trio
 from raftmft.core.rules.actions.commands import IF_NEXT, EventAction, EventFileAttempt
 from raftmft.core.rules.events import Event
 from raftmft.features.rules.attempt import Attempt, Services
+from raftmft.node.runtime.epoch import OPERATION_LIMIT_S
 
 MAX_FOLLOWERS = 24
 GATHER_S = 0.05
@@ -54,7 +55,7 @@ class EventSeries:
         return [follower.id for follower in self._plain(event, queued)]
 
     async def finish(self, first: Event, followers: Sequence[int]) -> None:
-        """Performs the followers, if the attempt at the first event has made way for them. Raises RaftmftError."""
+        """Performs the followers, if the attempt at the first event has made way for them."""
         events = self._plain(first, followers)
         commands = []
         with suppress(Exception):  # the event's own attempt will report the error
@@ -62,11 +63,9 @@ class EventSeries:
                 preparation = _Preparation(self._services, event)
                 await preparation.run()
                 commands.append(preparation.command)
-        for command in commands[:-1]:
-            self._services.epoch.submit(command, lambda outcome: None)
         if commands:
-            outcome = await self._services.epoch.execute(commands[-1])
-            is_done = outcome.ok and not outcome.value.get("again")
+            await self._services.epoch.execute_all(commands, timeout_s=OPERATION_LIMIT_S)
+            is_done = not self._plain(first, [commands[-1].event])
             self._limit = min(2 * self._limit, MAX_FOLLOWERS) if is_done else max(1, self._limit // 2)
         if self._is_plain(first):
             self._gathers_until = {(first.rule, first.lane): trio.current_time() + GATHER_S}

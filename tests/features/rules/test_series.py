@@ -60,6 +60,7 @@ async def test_a_series_needs_one_barrier_and_one_entry_for_each_file(node, auto
     await deliver(node)
     assert finished(node) == NAMES
     assert node.barriers == 2
+    assert node.groups == [MAX_FOLLOWERS, MAX_FOLLOWERS]
     assert len(node.commands) == len(NAMES)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -96,10 +96,6 @@ class World:
             raise self.trouble
         self.commands.append(command)
         return self.apply(command)
-
-    def submit(self, command: c.Command, done: Callable[[Outcome], None]) -> None:
-        self.commands.append(command)
-        done(self.apply(command))
 
     async def execute_all(self, commands: Sequence[c.Command], *, timeout_s: float) -> list[Outcome | RaftmftError]:
         self.groups.append(len(commands))
