@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Protocol, Self
 
 from cryptography.hazmat.decrepit.ciphers.algorithms import TripleDES
@@ -22,6 +23,7 @@ PKCS1 = "1.2.840.113549.1.1"
 RSA = f"{PKCS1}.1"
 RSA_OAEP = f"{PKCS1}.7"
 RSA_PSS = f"{PKCS1}.10"
+MAX_CACHED_KEYS = 64
 
 
 @immutable
@@ -32,6 +34,7 @@ class KeyPair:
     key: PrivateKeyTypes
 
     @classmethod
+    @lru_cache(MAX_CACHED_KEYS)
     def load(cls, certificate: bytes, key: bytes) -> KeyPair:
         """Parses a stored pair in DER. This omits the slow check of an RSA key, which its import must do."""
         private = serialization.load_der_private_key(key, None, unsafe_skip_rsa_key_validation=True)

@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import http.client
 import socket
-from collections.abc import Callable
+import ssl
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, replace
 from email.header import decode_header, make_header
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
+from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from raftmft.as2.algorithms import KeyPair
 from raftmft.as2.headers import MdnRequest, MessageHeaders
 from raftmft.as2.mdn import DUPLICATE, build_mdn
 from raftmft.core.as2.agreement import Agreement
 from raftmft.features.connections.urls import web_server_of
 from raftmft.outbound.as2 import sender
 from raftmft.outbound.as2.result import Result
+from raftmft.outbound.remote.endpoint import Endpoint
 from tests.support.as2.cms import key_pair
 
 Reply = Callable[[str], bytes]
@@ -39,31 +45,35 @@ def mdn(signer: str = "them", message_id: str = "<1@us>", code: int = 200, **fie
     )
 
 
+def order_for(endpoint: Endpoint, mdn_url: str = "", name: str = "a.edi", **terms: Any) -> dict[str, Any]:
+    ours, theirs = (key_pair(name).certificate.public_bytes(Encoding.DER) for name in ("us", "them"))
+    key = key_pair("us").key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+    agreement = dict.fromkeys(Agreement.__slots__, "") | {
+        "our_id": "US",
+        "their_id": "THEM",
+        "our_certificates": [ours],
+        "our_keys": [key],
+        "their_certificates": [theirs],
+        "encrypt_to": theirs,
+    }
+    return {
+        "sender": {"terms": terms, "agreement": agreement, "mdn_url": mdn_url},
+        "endpoint": asdict(endpoint),
+        "message_id": "<1@us>",
+        "name": name,
+    }
+
+
 class Exchange:
     """Acts as the node and as the server for one message."""
 
     def __init__(self, reply: Reply, *, is_early: bool = False, name: str = "a.edi", **terms: Any) -> None:
-        ours, theirs = (key_pair(name).certificate.public_bytes(Encoding.DER) for name in ("us", "them"))
-        key = key_pair("us").key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
-        agreement = dict.fromkeys(Agreement.__slots__, "") | {
-            "our_id": "US",
-            "their_id": "THEM",
-            "our_certificates": [ours],
-            "our_keys": [key],
-            "their_certificates": [theirs],
-            "encrypt_to": theirs,
-        }
         self.kinds: list[str] = []
         content = [[bytes(1 << 20)]] * 16 * is_early + [[b"order"], [b""]]
         with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
             url = f"http://127.0.0.1:{listener.getsockname()[1]}"
             endpoint = replace(web_server_of(f"{url}/in box?a=1"), addresses=["127.0.0.1"], user="u", password="p")
-            order = {
-                "sender": {"terms": terms, "agreement": agreement, "mdn_url": url},
-                "endpoint": asdict(endpoint),
-                "message_id": "<1@us>",
-                "name": name,
-            }
+            order = order_for(endpoint, url, name, **terms)
             self.receive = iter([[order], *content, [b""], *content]).__next__
             served = pool.submit(self._serve, listener, reply, is_early)
             sender.main(self)
@@ -175,3 +185,32 @@ def test_the_node_learns_of_progress_only_while_the_message_is_sent() -> None:
 
 def test_a_requested_delay_is_passed_on() -> None:
     assert Exchange(status(503, "Retry-After: 90\r\n")).result.retry_after_s == 90
+
+
+@pytest.fixture
+def refusing_endpoint() -> Iterator[Endpoint]:
+    """Trusts the system's CAs, but cannot share their context. Its port refuses connections."""
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        endpoint = web_server_of(f"https://127.0.0.1:{unused.getsockname()[1]}/")
+        yield replace(endpoint, addresses=["127.0.0.1"], allows_legacy_algorithms=True)
+
+
+def send_to_each(*endpoints: Endpoint) -> None:
+    """Lets one process write a message for each endpoint, and try to connect."""
+    messages = [message for one in endpoints for message in ([order_for(one)], [b"order"], [b""])]
+    sender.main(SimpleNamespace(receive=iter([*messages, []]).__next__, send=lambda *_: None))
+
+
+def test_a_process_loads_the_cas_again_only_for_a_changed_endpoint(refusing_endpoint: Endpoint) -> None:
+    changed = replace(refusing_endpoint, directory="/other")
+    with patch.object(ssl.SSLContext, "load_default_certs") as load:
+        send_to_each(*[refusing_endpoint] * 3, *[changed] * 3)
+    assert load.call_count == 2
+
+
+def test_a_process_loads_its_signing_key_once(refusing_endpoint: Endpoint) -> None:
+    KeyPair.load.cache_clear()
+    with patch.object(serialization, "load_der_private_key", wraps=serialization.load_der_private_key) as load:
+        send_to_each(*[refusing_endpoint] * 3)
+    assert load.call_count == 1

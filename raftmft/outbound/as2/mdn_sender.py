@@ -19,7 +19,7 @@ def _post(endpoint: Endpoint, mdn: RawMdn) -> tuple[str, str, float, bool]:
     delay_s = 0.0
     is_connected = False
     try:
-        with http.connect(endpoint) as sock:
+        with http.Connector().connect(endpoint) as sock:
             is_connected = True
             response = http.post(endpoint, sock, mdn.headers | {"Content-Length": str(len(mdn.body))}, mdn.body)
         delay_s = max(retry_after_s(response) or 0, 0)

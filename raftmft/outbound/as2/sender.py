@@ -139,7 +139,7 @@ def _reported(body: Iterator[Buffer], sock: socket.socket, node: ChildLink) -> I
             node.send(HEARTBEAT)
 
 
-def _send(node: ChildLink, order: dict[str, Any]) -> Result:
+def _send(node: ChildLink, connector: http.Connector, order: dict[str, Any]) -> Result:
     def read() -> bytes:
         node.send("read")
         return bytes(node.receive()[0])
@@ -149,7 +149,7 @@ def _send(node: ChildLink, order: dict[str, Any]) -> Result:
     failure = Result(FAILED)
     try:
         message, body = sender.write(order["message_id"], order["name"], lambda: iter(read, b""))
-        with http.connect(endpoint) as sock:
+        with connector.connect(endpoint) as sock:
             certificate = sender.agreement.our_certificates[0] if message.signature else b""
             node.send("begin", message.mic, message.head, certificate, message.signature or b"")
             if (state := node.receive()[0]) in (CONFIRMED, SENT):  # the MDN of an earlier attempt has just arrived
@@ -172,5 +172,6 @@ def _send(node: ChildLink, order: dict[str, Any]) -> Result:
 
 def main(node: ChildLink) -> None:
     """Carries out the orders that the node sends."""
+    connector = http.Connector()
     while message := node.receive():
-        node.send("end", *_send(node, message[0]))
+        node.send("end", *_send(node, connector, message[0]))

@@ -18,11 +18,24 @@ from raftmft.text.display import clipped
 MAX_REPLY_BYTES = 1 << 20
 
 
-def connect(endpoint: Endpoint, on_passed: OnPassed = lambda step, detail: None) -> socket.socket:
-    """Connects, and verifies the server. Raises RemoteError."""
-    if not endpoint.uses_tls:
-        return dialing.dial(endpoint, on_passed)
-    return dialing.Trust(endpoint).secure(dialing.dial(endpoint, on_passed), on_passed)
+class Connector:
+    """Opens the connections of one process. It keeps the TLS settings for as long as the endpoint stays the same.
+
+    With a client certificate or legacy algorithms, building them loads the system's CAs, which costs as much as the
+    rest of a message. Each connection still verifies the server in a full handshake.
+    """
+
+    def __init__(self) -> None:
+        self._endpoint: Endpoint | None = None
+        self._trust: dialing.Trust | None = None
+
+    def connect(self, endpoint: Endpoint, on_passed: OnPassed = lambda step, detail: None) -> socket.socket:
+        """Connects, and verifies the server. Raises RemoteError."""
+        if endpoint != self._endpoint:
+            self._trust = dialing.Trust(endpoint) if endpoint.uses_tls else None
+            self._endpoint = endpoint
+        sock = dialing.dial(endpoint, on_passed)
+        return self._trust.secure(sock, on_passed) if self._trust else sock
 
 
 def post(

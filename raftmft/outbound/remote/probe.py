@@ -83,7 +83,7 @@ def _try_steps(endpoint: Endpoint, passed: dict[ConnectionStep, str], logs_in: b
             raise RemoteError(ConnectionStep.LOGIN, "it was not attempted")
 
     if endpoint.kind == AS2:
-        with as2.connect(endpoint, on_passed) as sock:
+        with as2.Connector().connect(endpoint, on_passed) as sock:
             if trial:
                 trial(endpoint, sock, on_passed)
         return
@@ -117,7 +117,7 @@ def _fingerprint_of(endpoint: Endpoint) -> str:
         endpoint, ca="", fingerprints=[NO_FINGERPRINT], user="", password="", client_certificate="", client_id=""
     )
     try:
-        (as2 if endpoint.kind == AS2 else clients).connect(anonymous).close()
+        (as2.Connector() if endpoint.kind == AS2 else clients).connect(anonymous).close()
     except RemoteError as error:
         return error.presented
     return ""

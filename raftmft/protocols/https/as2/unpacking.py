@@ -12,7 +12,6 @@ import itertools
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import lru_cache
 
 from raftmft.as2.algorithms import KeyPair
 from raftmft.as2.certificates import load_certificate
@@ -31,15 +30,13 @@ THREADS = 2
 STEP_BYTES = 1 << 20
 """A message gives up its thread after this much output, however well it is compressed."""
 MAX_RESERVED_AHEAD_BYTES = 16 << 20
-MAX_CACHED_KEYS = 64
 
 _numbers = itertools.count()
-_load_key = lru_cache(MAX_CACHED_KEYS)(KeyPair.load)
 
 
 def keys_of(agreement: Agreement) -> list[KeyPair]:
     """Returns our key pairs, beginning with the active one."""
-    return list(map(_load_key, agreement.our_certificates, agreement.our_keys, strict=False))
+    return list(map(KeyPair.load, agreement.our_certificates, agreement.our_keys, strict=False))
 
 
 class FairThreads:
