@@ -50,7 +50,7 @@ class ChunkLocation(Protocol):
 class ChunkStorage(Protocol):
     """The node's interface to the store: an adapter over SegmentWriter, SegmentReader and ChunkIndex.
 
-    All methods except `find`, `find_many`, `read_cached` and `forget` may block. Any thread may call them.
+    All methods except `find`, `find_many` and `forget` may block. Any thread may call them.
     """
 
     def find(self, chunk_id: bytes) -> ChunkLocation | None:
@@ -73,9 +73,6 @@ class ChunkStorage(Protocol):
 
     def read(self, place: ChunkLocation, chunk_id: bytes) -> bytes:
         """Returns the chunk after verifying its hash. Raises ChunkDamaged (the store's ChunkCorrupt) on a mismatch."""
-
-    def read_cached(self, place: ChunkLocation, chunk_id: bytes, /) -> Buffer | None:
-        """Returns the verified chunk if the page cache has it."""
 
     def forget(self, chunk_id: bytes, place: ChunkLocation) -> None:
         """Removes the damaged copy at `place` from the index, if the index still points to it."""
@@ -228,9 +225,6 @@ class LocalChunks:
     async def read(self, chunk_id: bytes) -> bytes | None:
         """Returns the verified chunk as it is stored, or None. Drops a damaged copy and raises ChunkDamaged."""
         while (place := self._storage.find(chunk_id)) is not None:
-            if place.length <= INLINE_BYTES and (cached := self._storage.read_cached(place, chunk_id)):
-                await trio.lowlevel.checkpoint()
-                return bytes(cached)
             try:
                 return await trio.to_thread.run_sync(self._storage.read, place, chunk_id, limiter=self._reading)
             except ChunkDamaged:

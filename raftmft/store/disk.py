@@ -119,10 +119,6 @@ class SegmentStore:
         """
         return self.reader.read(location, chunk_id)
 
-    def read_cached(self, location: LocationLike, chunk_id: bytes) -> memoryview | None:
-        """Returns the verified data at `location`, or None if that would wait for the disk or fail."""
-        return self.reader.read_cached(location, chunk_id)
-
     def read_unverified(self, location: LocationLike, chunk_id: bytes) -> bytes | memoryview:
         """Returns the data at `location` without hashing it. Raises ChunkCorrupt if the header does not match."""
         return self.reader.read_unverified(location, chunk_id)

@@ -75,8 +75,6 @@ class Store:
     def read(self, place, _):
         return self.chunks[place.offset][1]
 
-    read_cached = read
-
 
 class Member:
     def __init__(self, folder, storing):

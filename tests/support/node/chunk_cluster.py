@@ -157,9 +157,6 @@ class Disk:
 
     read_unverified = read
 
-    def read_cached(self, place: Any, chunk_id: bytes) -> None:
-        return None
-
     def check(self, place: Any, chunk_id: bytes) -> None:
         self.read(place, chunk_id)
 

@@ -83,9 +83,6 @@ class MemoryStorage:
     def append_many(self, chunks) -> list[MemoryPlace]:
         return [self.append(*chunk) for chunk in chunks]
 
-    def read_cached(self, place, chunk_id) -> None:
-        return None
-
     def read_many(self, places) -> list[bytes]:
         return [data for wanted in places for place, data in self.chunks.values() if place == wanted]
 
@@ -140,9 +137,6 @@ class SegmentStorage:
 
     def read(self, place, chunk_id: bytes) -> bytes:
         return self.reader.read(place, chunk_id)
-
-    def read_cached(self, place, chunk_id: bytes) -> memoryview | None:
-        return self.reader.read_cached(place, chunk_id)
 
     def forget(self, chunk_id: bytes, place) -> None:
         self.index.discard(chunk_id, place)
