@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, RELEASE_0_7, Handlers
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.resumable_store import ResumableOwner
 from raftmft.core.inspection.pending import NOWHERE
@@ -40,7 +40,7 @@ from raftmft.text.display import clipped
 MAX_RECORDS = 1_000_000
 """A job with this many records takes no further files. Forgetting a record early could duplicate its file."""
 MAX_REMOVED_RECORDS = 10_000
-"""The records of removed files are only a history, of which each job keeps this many."""
+"""The records of removed files are only a history, of which each job keeps about this many."""
 FORGET_AFTER_MS = 90 * 86_400_000
 """How long complete listings must have lacked a file before its record is deleted."""
 MAX_KEYS = 1000
@@ -263,6 +263,8 @@ class FileRecords:
                 job.id,
                 key,
             )
+        # Trimming scans the whole history. Keys are hashes, so this does it for one file in 256.
+        is_due = self._settings.level < RELEASE_0_7 or any(key.startswith(b"\0") for key in keys)
         for sharing in jobs:
             count = self._each(
                 f"UPDATE pull_files SET state = '{REMOVED}', detail = '', retry_ms = 0, missing_ms = 0 "
@@ -273,7 +275,7 @@ class FileRecords:
             )
             if sharing.id == run.job:
                 self._store.rows("UPDATE pull_runs SET removed = removed + ? WHERE id = ?", count, run.id)
-            if count and sharing.records > MAX_REMOVED_RECORDS:
+            if count and sharing.records > MAX_REMOVED_RECORDS and (is_due or sharing.records >= MAX_RECORDS):
                 self._store.rows(
                     f"DELETE FROM pull_files WHERE job = ?1 AND key IN (SELECT key FROM pull_files WHERE job = ?1 AND "
                     f"state = '{REMOVED}' ORDER BY number DESC LIMIT -1 OFFSET ?2)",

@@ -255,6 +255,21 @@ def test_the_number_of_records_is_bounded(w, monkeypatch):
     assert [record.path for record in w.machine.pulls.files(w.job.id)] == [b"out/z", b"out/y", b"out/x"]
 
 
+def test_the_history_of_removed_files_is_scanned_for_one_file_in_256(w, monkeypatch):
+    monkeypatch.setattr(records, "MAX_REMOVED_RECORDS", 1)
+    w.connect()
+    files = sorted(
+        (remote(f"{number}") for number in range(2000)), key=lambda file: file.key(w.job.settings.connection)
+    )
+    for file in files[-3:]:
+        w.take(file)
+        w.mark(Mark.REMOVED, file)
+    assert len(w.machine.pulls.files(w.job.id)) == 3
+    w.take(files[0])
+    w.mark(Mark.REMOVED, files[0])
+    assert [record.path for record in w.machine.pulls.files(w.job.id)] == [files[0].path]
+
+
 def test_runs_do_not_overlap_and_each_scheduled_time_runs_once(w):
     w.start(is_scheduled=True)
     assert w.refused(c.PullBegin("in", "id-n2", w.now_ms + 1)) == w.refused(c.PullBegin("in", "id-n2")) == Code.CONFLICT
