@@ -66,8 +66,10 @@ def read_to_end(
 
 
 async def read_range(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:
-    """Returns `size` bytes, or fewer if the file ends. asyncssh's `read` can also return fewer before the end."""
+    """Returns `size` bytes, or fewer if the file ends."""
     step = read_request_bytes(file)
+    if size <= step:
+        return await _read_block(file, offset, size)
     blocks = [(start, min(step, offset + size - start)) for start in range(offset, offset + size, step)]
     results = await asyncio.gather(*(_read_block(file, *block) for block in blocks), return_exceptions=True)
     parts = []
@@ -81,12 +83,14 @@ async def read_range(file: asyncssh.SFTPClientFile, offset: int, size: int) -> b
 
 
 async def _read_block(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:
+    """`file.read` would start a task for each request, and copy its reply three times."""
     data = b""
-    while len(data) < size:
-        piece: bytes = await file.read(size - len(data), offset + len(data))
-        if not piece:
-            break
-        data += piece
+    with suppress(asyncssh.SFTPEOFError):
+        while len(data) < size:
+            piece, _ = await file._handler.read(file.handle, offset + len(data), size - len(data))
+            if not piece:
+                break
+            data += piece
     return data[:size]
 
 
