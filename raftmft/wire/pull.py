@@ -14,6 +14,9 @@ READY says that the user's rights and limits allow the file. The process opens t
 
 The worker sends exactly one RESULT for each offer. If it fails, it sends that early, in place of READY or while content
 still arrives. In the second case, it ignores the content up to the frame that ends it.
+
+FILES has the offers and the content of several small files, which the node has admitted. The worker stores them in
+order, and its one RESULT is that of the first failure.
 """
 
 from __future__ import annotations
@@ -40,6 +43,7 @@ class PullFrameKind(IntEnum):
     DISCARD = 6
     RESULT = 7
     WITHDRAW = 8
+    FILES = 9
 
 
 class Offer(NamedTuple):

@@ -12,6 +12,7 @@ import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from itertools import takewhile
 from posixpath import dirname
 
 import trio
@@ -108,6 +109,7 @@ class Attempt:
         run: Run,
         fetcher: Fetcher,
         open_session: OpenSession,
+        session: Callable[[], int],
         progress: PullProgress,
         rescuer: Rescuer,
         index: JobIndex,
@@ -133,6 +135,7 @@ class Attempt:
             progress,
             self._check_user,
             rescuer,
+            session,
         )
         self._rescuer = rescuer
         self._first_seen_s: dict[tuple[bytes, int], float] = {}
@@ -271,6 +274,7 @@ class Attempt:
                 self._leave_unsettled(decision.file)
             else:
                 self._count(decision)
+        self._taker.expect(ready)
         for position, decision in enumerate(ready):
             self._progress.files_left = len(ready) - position
             if position and not position % MAX_FILES:
@@ -282,7 +286,15 @@ class Attempt:
             if (file := decision.file) in markers and gaps.get(dirname(file.path), math.inf) <= (file.mtime or 0):
                 self._count(self._planner.unless_overdue(PullDecision(file, Action.WAIT, AWAITS_DATA)))
                 continue
-            await self._handle(decision, listing)
+            self._recorder.check_settings()
+            self._check_user()
+            self._has_worked = True
+            end = position if self._store.rescued(self._job) else position - position % MAX_FILES + MAX_FILES
+            upcoming = takewhile(lambda one: one.file not in markers, ready[position:end])
+            if remaining := await self._taker.advance(file, upcoming):
+                await self._handle(decision._replace(file=remaining), listing)
+            else:
+                self._count_result(file)
             if markers:
                 self._note_gap(gaps, file)
         self._progress.files_left = 0
@@ -296,14 +308,14 @@ class Attempt:
 
     def _note_gap(self, gaps: dict[bytes, int], file: RemoteFile) -> None:
         """Keeps, for each directory, the time of the oldest file that has yet to be stored."""
-        if self._state_of(file) not in (*READ, SKIPPED):
+        if self._recorder.state_of(file) not in (*READ, SKIPPED):
             directory = dirname(file.path)
             time = file.mtime or 0
             gaps[directory] = min(time, gaps.get(directory, time))
 
     async def _record_ready(self, decisions: list[PullDecision]) -> None:
         """Records the next files before any of them is opened."""
-        files = [one.file for one in decisions if self._state_of(one.file) not in (*READ, READY, FAILED)]
+        files = [one.file for one in decisions if self._recorder.state_of(one.file) not in (*READ, READY, FAILED)]
         await self._recorder.observe(READY, files)
         self._taker.unopened.update(file.key(self._settings.connection) for file in files)
 
@@ -313,12 +325,9 @@ class Attempt:
             [
                 one.file
                 async for one in sliced(decisions)
-                if one.action != Action.SKIP and self._state_of(one.file) not in (*READ, *OUTSTANDING)
+                if one.action != Action.SKIP and self._recorder.state_of(one.file) not in (*READ, *OUTSTANDING)
             ],
         )
-
-    def _state_of(self, file: RemoteFile) -> str:
-        return "" if (record := self._recorder.record_of(file)) is None else record.state
 
     def _has_settled(self, file: RemoteFile, listing: PullListing) -> bool:
         """The file's time may have been dropped since the first listing."""
@@ -352,14 +361,11 @@ class Attempt:
     # --- one file --------------------------------------------------------------------------------
     async def _handle(self, planned: PullDecision, listing: PullListing) -> None:
         """Takes and removes a file as far as that remains to be done, and counts the result."""
-        self._recorder.check_settings()
-        self._check_user()
         rescued = self._store.rescued(self._job).values() if planned.action == Action.TAKE else ()
         if len(rescued) >= MAX_RESCUED_FILES or sum(record.size for record in rescued) >= MAX_RESCUED_BYTES:
             raise KeepsLosing(RESCUING)
         if self._settings.if_exists == REPLACE and any(record.path == planned.file.path for record in rescued):
             return self._count(PullDecision(planned.file, Action.PROBLEM, AFTER_RESCUED))
-        self._has_worked = True
         file = planned.file
         times = Times.REAL
         if file.key(self._settings.connection) in listing.moving:
@@ -372,11 +378,14 @@ class Attempt:
             self._broken_files += 1
             if error.step != ConnectionStep.TRANSFER or self._broken_files >= MAX_BROKEN_FILES:
                 raise
-            if self._state_of(file) == TAKEN:
+            if self._recorder.state_of(file) == TAKEN:
                 await self._removal.give_up(file, f"it has been taken, but was not {self._planner.removal}: {error}")
             else:
                 await self._taker.fail(file, str(error))
         self.report.unchanged = self._taker.unchanged
+        self._count_result(file)
+
+    def _count_result(self, file: RemoteFile) -> None:
         if (record := self._recorder.record_of(file)) is not None and (
             decision := self._planner.by_record(file, record)
         ) is not None:

@@ -116,15 +116,20 @@ class Fetcher:
         times: Times = Times.REAL,
     ) -> Fetched:
         """Stores a file, unless it has one of the `known` digests."""
-        process = await self._connected()
-        if process.for_worker is not None:
-            process.is_reusable = False
-            await open_session(process.for_worker, self._address)
-            process.for_worker.close()
-            process.for_worker = None
+        await self._attach_worker(open_session)
         is_repeatable = file.etag or file.ctime_ns  # S3 and mounts keep their files
         spool = [] if is_repeatable or file.size > MAX_SPOOLED_BYTES else [self._spool_directory, MAX_SPOOLED_BYTES]
         return Fetched(*await self._call("fetch", file, offer, list(known), times.value, spool))
+
+    async def fetch_all(self, files: Sequence[tuple[RemoteFile, Offer]], open_session: OpenSession) -> None:
+        """Reads small files at the same time, and stores them in order, up to the first that causes any doubt."""
+        if files:
+            await self._attach_worker(open_session)
+            await self._call("fetch_all", files)
+
+    async def sends_again(self, file: RemoteFile) -> bool:
+        """Logs in again, and returns whether the server still sends the file of the last `fetch` unchanged."""
+        return bool(await self._call("sends_again", file))
 
     async def spooled(self) -> AsyncGenerator[bytes]:
         """Yields the content of the file that the last fetch has spooled."""
@@ -177,6 +182,14 @@ class Fetcher:
         self._process = None
         self._slots.release()
         await process.aclose()
+
+    async def _attach_worker(self, open_session: OpenSession) -> None:
+        process = await self._connected()
+        if process.for_worker is not None:
+            process.is_reusable = False
+            await open_session(process.for_worker, self._address)
+            process.for_worker.close()
+            process.for_worker = None
 
     async def _connected(self) -> FetchProcess:
         if self._process is None:

@@ -6,11 +6,12 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from raftmft.core.command import RELEASE_0_7
+from raftmft.core.fs.commands import ResumableSpec
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text, text_of
 from raftmft.core.protocols import PULL
 from raftmft.core.pulls.files import EXISTING, FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
-from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, StoredPullJob
+from raftmft.core.pulls.jobs import KEEP, MOVE, REPLACE, SKIP, StoredPullJob
 from raftmft.core.pulls.records import MAX_PAUSE_MS
 from raftmft.core.rules.registry import SIZES, without
 from raftmft.core.rules.reruns.runs import is_marker
@@ -24,6 +25,7 @@ from raftmft.features.pulls.survey import PullSurvey, Surveyor, has_same_metadat
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.schedules import is_ahead
 from raftmft.text.amounts import duration_text
+from raftmft.wire.pull import Offer
 
 EXISTS = "a file with its name exists in the target directory"
 AWAITS_INSPECTION = "it awaits its inspection"
@@ -214,6 +216,23 @@ class Planner:
             )
         except Refuse:
             return False
+
+    def offer_of(self, file: RemoteFile) -> Offer:
+        """Returns the upload of a file."""
+        path = b"/".join(self.selection.local_path(file.path))
+        may_replace = self._settings.if_exists == REPLACE
+        return Offer(file.key(self._settings.connection), path, file.size, may_replace, file.encode_fully())
+
+    def admits(self, file: RemoteFile, size_bytes: int, session: int) -> bool:
+        """Returns whether a file's name is free or may be replaced, and rights and limits allow this size there."""
+        path = self.selection.local_path(file.path)
+        key = file.key(self._settings.connection)
+        spec = ResumableSpec(key, path, size_bytes, self._settings.if_exists == REPLACE, None, "")
+        try:
+            self._machine.resumable.check_put(session, spec)
+        except Refuse:
+            return False
+        return True
 
     def with_marker(self, listing: PullListing, key: bytes) -> RemoteFile:
         """Returns a listed file with the key of its marker, if that is listed."""

@@ -15,7 +15,8 @@ import socket
 import time
 from collections.abc import Generator, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
+from itertools import batched, takewhile
 from typing import Any, cast
 
 from blake3 import blake3
@@ -45,11 +46,13 @@ from raftmft.outbound.remote.base import (
 from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.comparer import listed_entry
 from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.outbound.remote.lanes import Lanes
 from raftmft.wire import pull
 from raftmft.wire.pull import Offer, PullFrameKind, Result
 
 PROGRESS_EVERY_S = 0.25
 ENTRIES_AT_ONCE = 500
+FILES_AT_ONCE = 34
 _OUTAGES = ("unavailable", "no space")
 """After these, a rescue would fail too, and a server is more likely to keep a file that was not read to its end."""
 
@@ -118,7 +121,9 @@ class Reading:
 class Calls:
     """The functions that the node calls. Files and offers arrive as lists. All raise RemoteError."""
 
+    _endpoint: Endpoint
     _remote: Remote
+    _lanes: Lanes
 
     def __init__(self, node: ChildLink, worker: Stream) -> None:
         self._node = node
@@ -127,13 +132,16 @@ class Calls:
         self._renames_by_copying = False
         """Such a rename is not atomic, so further claims would only cost a second download each."""
         self._spool = Spool()
+        self._fetched = Reading()
         self._refusal: Result | None = None
         """The worker's result, if it has come before the end of the current file."""
 
     def connect(self, endpoint: dict[str, Any]) -> str | None:
         """Logs in, and returns the address that answered. This is the first call, and the next one after `check`."""
         passed: dict[ConnectionStep, str] = {}
-        self._remote = connect(Endpoint(**endpoint), passed.__setitem__)
+        self._endpoint = Endpoint(**endpoint)
+        self._remote = connect(self._endpoint, passed.__setitem__)
+        self._lanes = Lanes(self._remote, self._endpoint)
         return passed.get(ConnectionStep.CONNECT)
 
     def close(self) -> None:
@@ -166,6 +174,26 @@ class Calls:
             return self._fetch(_on_server(RemoteFile(*file)), Offer(*offer), known, Times(times), spool)
         except CannotResume:  # the partial upload has been discarded
             return self._fetch(_on_server(RemoteFile(*file)), Offer(*offer), known, Times(times), spool)
+
+    def fetch_all(self, files: list[list[Any]]) -> None:
+        """See Fetcher."""
+        with closing(self._lanes.map(_read_small, files)) as results:
+            for group in batched(takewhile(bool, results), FILES_AT_ONCE, strict=False):
+                self._refusal = None
+                if self._end(PullFrameKind.FILES, group).reason:
+                    return
+
+    def sends_again(self, fields: list[Any]) -> bool:
+        """See Fetcher. Some mailboxes remove a file only at the logout."""
+        file = RemoteFile(*fields)
+        if self._fetched.is_touched or self._fetched.length != file.size:
+            return False
+        self.close()
+        self.connect(asdict(self._endpoint))
+        with suppress(FileError):
+            again = self._hashed(file, Reading())
+            return again.digest == self._fetched.digest and not again.is_touched and not self._remote.has_vanished
+        return False
 
     def spooled(self, number: int) -> bytes:
         """Returns a piece of the file that the last fetch has spooled, or b"" after its end."""
@@ -257,7 +285,7 @@ class Calls:
         if kind == PullFrameKind.RESULT:
             return Fetched(*value)
         offset = value
-        first = Reading(value)
+        first = self._fetched = Reading(value)
         self._spool.close()
         self._spool = Spool() if offset else Spool(*spool)
         self._refusal = None
@@ -349,12 +377,12 @@ class Calls:
             reading.hash.update(piece)
         return reading
 
-    def _end(self, ending: PullFrameKind) -> Result:
+    def _end(self, ending: PullFrameKind, value: Any = None) -> Result:
         if self._refusal is not None:
             return self._refusal
         self._node.send("storing", None)
         try:
-            self._worker.send(ending)
+            self._worker.send(ending, value)
             return Result(*self._worker.receive()[1])
         except StreamClosed:
             return Result("connection lost", SESSION_ENDED)
@@ -372,6 +400,19 @@ class Calls:
                             self._node.send("progress", reading.length)
         except Touched:
             reading.is_touched = True
+
+
+def _read_small(remote: Remote, item: list[Any]) -> tuple[list[Any], bytes]:
+    """Returns the offer and the content. Raises FileError unless the file is exactly as it was listed."""
+    fields, offer = item
+    file = RemoteFile(*fields)
+    content = b""
+    with closing(remote.read(file.path, _entry_of(file))) as pieces:
+        while len(content) <= file.size and (piece := next(pieces, None)) is not None:
+            content += piece
+    if len(content) != file.size:
+        raise checks.changed(file.path)
+    return offer, content
 
 
 def _on_server(file: RemoteFile) -> RemoteFile:

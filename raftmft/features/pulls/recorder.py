@@ -45,6 +45,10 @@ class Recorder:
         """Returns the job's record of a file, in the local state."""
         return self._store.file(self._job.id, file.key(self._job.settings.connection))
 
+    def state_of(self, file: RemoteFile) -> str:
+        """Returns the state of that record, or ""."""
+        return "" if (record := self.record_of(file)) is None else record.state
+
     async def confirm(self) -> None:
         """Waits until the local state is current. The service has then cancelled an attempt that is superseded."""
         await self._epoch.barrier()

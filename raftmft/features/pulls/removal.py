@@ -62,9 +62,9 @@ class Removal:
         self.vanished: set[bytes] = set()
         """The keys of taken files that seem to have been removed by their download. A listing must confirm that."""
 
-    def was_read(self, key: bytes, ctime_ns: int) -> None:
-        """Notes that the stored content of a file has just been read from the server in one piece."""
-        self._read_s[key, ctime_ns] = trio.current_time()
+    def was_read(self, key: bytes, ctime_ns: int, time_s: float) -> None:
+        """Notes that the stored content of a file was read from the server in one piece."""
+        self._read_s[key, ctime_ns] = time_s
 
     async def remove(self, file: RemoteFile, record: FileRecord) -> bool:
         """Removes a taken file, or records why it stays. Returns False if the server has another file in its place."""

@@ -226,6 +226,7 @@ class _AssignedRun:
             self._run,
             fetcher,
             self._open_session,
+            lambda: self._session,
             self._progress,
             rescuer,
             self._index,

@@ -1,28 +1,39 @@
-"""Takes one file that is ready, removes it on the server, and records why either has failed."""
+"""Takes the files that are ready, removes them on the server, and records why either has failed.
+
+A *batch* takes consecutive small files, but reports no errors. The rest is done one file at a time.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
+from posixpath import dirname
 
 import trio
 
 from raftmft.core.names import text_of
-from raftmft.core.pulls.files import FAILED, READ, SKIPPED, STORED, WAITING, FileRecord, RemoteFile
-from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, StoredPullJob
+from raftmft.core.pulls.files import FAILED, READ, SKIPPED, STORED, TAKEN, WAITING, FileRecord, RemoteFile
+from raftmft.core.pulls.jobs import KEEP, SKIP, StoredPullJob
 from raftmft.errors import NotApplied
 from raftmft.features.pulls.calls import TICK_S, Fetched, Times
 from raftmft.features.pulls.fetcher import Fetcher, OpenSession, PullProgress
-from raftmft.features.pulls.planning import EXISTS, Action, Planner
+from raftmft.features.pulls.planning import EXISTS, Action, Planner, PullDecision
 from raftmft.features.pulls.recorder import LONG_PAUSE_MS, SHORT_PAUSE_MS, Recorder
 from raftmft.features.pulls.removal import Removal
 from raftmft.features.pulls.rescue import Rescuer
 from raftmft.features.pulls.survey import has_same_metadata
 from raftmft.outbound.remote.base import Changed, ChangedDuringRead, ConnectionStep, FileError, NotFound, RemoteError
-from raftmft.wire.pull import Offer
 
 _PASSING = frozenset({"quota", "no space", "limit", "conflict", "scan result", "not found", "exists", "error"})
 """The reasons for a failed upload that can pass without a change of the configuration."""
+MAX_SMALL_BYTES = 1 << 20
+MAX_BATCH_BYTES = 8 << 20
+MIN_BATCH_FILES = 4
+MIN_TESTED_FILES = 16
+"""A directory with fewer files is not worth the test for a mailbox, which takes as long as three of them."""
+TEST_EVERY_S = 10.0
+"""Each test is a login, and firewalls commonly allow six connections in 30 seconds."""
 
 
 class Taker:
@@ -39,6 +50,7 @@ class Taker:
         progress: PullProgress,
         check_user: Callable[[], None],
         rescuer: Rescuer,
+        session: Callable[[], int],
     ) -> None:
         self._settings = job.settings
         self._planner = planner
@@ -49,6 +61,14 @@ class Taker:
         self._open_session = open_session
         self._check_user = check_user
         self._rescuer = rescuer
+        self._session = session
+        self._may_batch = True
+        self._next_test_s = 0.0
+        self._untested: Counter[bytes] = Counter()
+        self._is_repeatable: dict[bytes, bool] = {}
+        """By directory, whether the server has sent a file again after a logout."""
+        self._batched: dict[RemoteFile, RemoteFile | None] = {}
+        """What `advance` has yet to return."""
         self._elusive: set[RemoteFile] = set()
         """The listed files that were gone or different when this attempt tried to read them."""
         self._tried: set[bytes] = set()
@@ -61,6 +81,20 @@ class Taker:
         """The number of files that were recognized by their content."""
         self.may_have_lost = False
         """Whether a file that was not stored may have left the server, which only another listing can show."""
+
+    def expect(self, ready: list[PullDecision]) -> None:
+        """Begins the work on a listing."""
+        self._batched = {}
+        self._untested = Counter(dirname(one.file.path) for one in ready if _is_small(one.file) and not one.file.etag)
+
+    async def advance(self, file: RemoteFile, upcoming: Iterable[PullDecision]) -> RemoteFile | None:
+        """Performs a batch of the `upcoming` files, which begin with this one, unless it was part of an earlier batch.
+
+        Returns None if nothing remains to be done for the file, and otherwise the file.
+        """
+        if self._may_batch and len(batch := self._batch_of(upcoming)) >= MIN_BATCH_FILES:
+            await self._perform(batch)
+        return self._batched.pop(file, file)
 
     async def take_and_remove(self, file: RemoteFile, times: Times) -> bool:
         """Does what remains to be done for a file. Returns False if the server has another file in its place."""
@@ -97,14 +131,13 @@ class Taker:
 
     async def _take(self, file: RemoteFile, times: Times) -> bool:
         key = file.key(self._settings.connection)
-        path = self._planner.selection.local_path(file.path)
         earlier = {record.digest: record for record in reversed(self._planner.comparable(key))}
         if self._planner.is_skipped(file) and not (file.claim and earlier):
             await self._recorder.note(file, SKIPPED, EXISTS)
             return True
         if times == Times.UNPROVEN and self._has_proven_times:
             times = Times.MEANINGLESS
-        offer = Offer(key, b"/".join(path), file.size, self._settings.if_exists == REPLACE, file.encode_fully())
+        offer = self._planner.offer_of(file)
         was_unopened = key in self.unopened
         may_have_lost = self.may_have_lost
         self.unopened.discard(key)
@@ -142,8 +175,64 @@ class Taker:
         if fetched.has_vanished or (not file.has_time and not file.etag and self._settings.after == KEEP):
             self._removal.vanished.add(key)
         if fetched.is_verified and self._settings.after != KEEP:
-            self._removal.was_read(key, file.ctime_ns)
+            self._removal.was_read(key, file.ctime_ns, trio.current_time())
+        if fetched.is_verified and times == Times.REAL and _is_small(file):
+            await self._test_for_mailbox(file)
         return True
+
+    async def _test_for_mailbox(self, file: RemoteFile) -> None:
+        directory = dirname(file.path)
+        is_due = self._may_batch and trio.current_time() >= self._next_test_s
+        if is_due and directory not in self._is_repeatable and self._untested[directory] >= MIN_TESTED_FILES:
+            self._next_test_s = trio.current_time() + TEST_EVERY_S
+            async with self._tentatively():
+                self._is_repeatable[directory] = await self._fetcher.sends_again(file)
+
+    def _batch_of(self, upcoming: Iterable[PullDecision]) -> list[PullDecision]:
+        batch: list[PullDecision] = []
+        size_bytes = 0
+        for decision in upcoming:
+            file = decision.file
+            size_bytes += file.size
+            if file in self._batched or not _is_small(file) or size_bytes > MAX_BATCH_BYTES:
+                break
+            if decision.action != Action.TAKE or not self._may_read_ahead(file, size_bytes):
+                break
+            batch.append(decision)
+        return batch
+
+    def _may_read_ahead(self, file: RemoteFile, batch_bytes: int) -> bool:
+        """The user's limits must admit the file together with those before it."""
+        is_repeatable = bool(file.etag or self._is_repeatable.get(dirname(file.path)))
+        is_new = not self._planner.comparable(file.key(self._settings.connection))
+        return is_repeatable and is_new and self._planner.admits(file, batch_bytes, self._session())
+
+    async def _perform(self, batch: list[PullDecision]) -> None:
+        new = [(one.file, self._planner.offer_of(one.file)) for one in batch]
+        self._progress.begin("fetching", text_of(batch[0].file.path), batch[0].file.size)
+        began_s = trio.current_time()
+        async with self._tentatively():
+            await self._fetcher.fetch_all(new, self._open_session)
+        missing = []
+        for file, offer in new:
+            if (state := self._recorder.state_of(file)) not in READ:
+                missing.append(file)
+            elif state == TAKEN and self._settings.after != KEEP:
+                self._removal.was_read(offer.key, file.ctime_ns, began_s)
+                self._batched[file] = file
+            else:
+                self._batched[file] = None
+        if missing:  # the first has ended the batch, so it is tried alone
+            self._batched.setdefault(missing[0], missing[0])
+
+    @asynccontextmanager
+    async def _tentatively(self) -> AsyncIterator[None]:
+        """Not even a refused login counts here, because the server may only limit its connections."""
+        try:
+            yield
+        except RemoteError:
+            self._may_batch = False
+            await trio.sleep(TICK_S)  # for the server to notice that the connections have ended
 
     async def _compared_instead(self, file: RemoteFile, earlier: dict[str, FileRecord]) -> Fetched | None:
         """Recognizes a file that cannot be stored, for example because its first copy fills the quota.
@@ -183,3 +272,8 @@ class Taker:
             if fetched.was_opened:
                 self.wasted.add(file.key(self._settings.connection))
             await self.fail(file, fetched.text, SHORT_PAUSE_MS if fetched.reason in _PASSING else LONG_PAUSE_MS)
+
+
+def _is_small(file: RemoteFile) -> bool:
+    """Files that need special care do not count: those without a time, on a mount, or with a claim."""
+    return file.size <= MAX_SMALL_BYTES and file.has_time and not file.ctime_ns and not file.claim

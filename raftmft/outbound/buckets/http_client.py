@@ -23,7 +23,7 @@ from raftmft.outbound.network import Buffer, Pace, TransientError
 from raftmft.outbound.timed_socket import TimedSocket
 from raftmft.text.addresses import address_text
 
-MAX_IDLE_CONNECTIONS = 8
+MAX_IDLE_CONNECTIONS = 34
 MAX_IDLE_S = 15.0
 """Servers close idle connections, usually after 20 s or more."""
 MAX_ERROR_BYTES = 64 << 10

@@ -129,6 +129,14 @@ class Renamer(Protocol):
         """Like `Remote.move`, for an unused name in the same directory. It is atomic if the server allows that."""
 
 
+@runtime_checkable
+class Shareable(Protocol):
+    """A Remote that can work on several files with one login: SFTP or a bucket."""
+
+    def shared(self) -> Remote:
+        """Returns a Remote for another thread. It ends with this one, and must not be closed."""
+
+
 class Remote(Protocol):
     """A connection that has logged in. Methods raise RemoteError. Unless that is a FileError, close the connection."""
 

@@ -8,6 +8,7 @@ empty. The placeholder objects that consoles create for directories are not list
 
 from __future__ import annotations
 
+import copy
 import posixpath
 from collections.abc import Generator, Iterator
 from itertools import zip_longest
@@ -125,6 +126,12 @@ class BucketRemote:
         if old == new or not self._is_copy(new, self.stat(target), old, expected):
             raise checks.exists(path_of(new))
         self.delete(path, expected)
+
+    def shared(self) -> BucketRemote:
+        """See Shareable."""
+        other = copy.copy(self)
+        other._objects = copy.copy(self._objects)
+        return other
 
     def close(self) -> None:
         """See Remote."""

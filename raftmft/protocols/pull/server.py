@@ -11,6 +11,7 @@ import socket
 import time
 from contextlib import suppress
 from dataclasses import replace
+from typing import Any
 
 from raftmft.core.fs.commands import ResumableSpec
 from raftmft.errors import RaftmftError
@@ -50,8 +51,7 @@ class PullConnection:
             with suppress(*_DISCONNECTED):
                 while True:
                     kind, body = await self._receive()
-                    assert kind == PullFrameKind.OFFER, "a file begins with its offer"
-                    self._send(PullFrameKind.RESULT, await self._result_of(Offer(*pull.decode(body))))
+                    self._send(PullFrameKind.RESULT, await self._result_of(kind, pull.decode(body)))
                     while self._is_receiving:
                         await self._receive()
         finally:
@@ -81,12 +81,18 @@ class PullConnection:
         self._is_receiving = True
         self._send(PullFrameKind.READY, offset)
 
-    async def _result_of(self, offer: Offer) -> Result:
+    async def _result_of(self, kind: PullFrameKind, value: Any) -> Result:
         began_s = time.monotonic()
         try:
-            spec = ResumableSpec(
-                offer.key, parse_path(offer.path).names, offer.size, offer.overwrite, None, offer.metadata
-            )
+            if kind == PullFrameKind.FILES:
+                for offer, content in value:
+                    spec = _spec_of(Offer(*offer))
+                    may_put = self._resumables.may_put(len(content))
+                    if not may_put or await self._resumables.put(spec, bytearray(content), began_s) is None:
+                        await self._publish(await self._begun_with(spec, content, began_s), spec)
+                return Result()
+            assert kind == PullFrameKind.OFFER, "a file begins with its offer"
+            spec = _spec_of(Offer(*value))
             await self._make_directory(spec.path[:-1])
             await (self._put if await self._resumables.would_put(spec) else self._upload)(spec, began_s)
         except FILE_ERRORS as error:
@@ -123,12 +129,16 @@ class PullConnection:
         spec = replace(spec, length=len(content))
         if frame[0] == PullFrameKind.PUBLISH and await self._resumables.put(spec, content, began_s) is not None:
             return
+        writer = await self._begun_with(spec, content, began_s)
+        await (self._publish if frame[0] == PullFrameKind.PUBLISH else self._store_rest)(writer, spec)
+
+    async def _begun_with(self, spec: ResumableSpec, content: bytes | bytearray, began_s: float) -> ResumableWriter:
         writer = await self._create(spec, began_s)
         if writer.offset:  # the node takes the stored content for what was just read, so nothing older may remain
             await writer.discard(RaftmftError("the file is fetched again"))
             writer = await self._create(spec, began_s)
         await self._write(writer, memoryview(content))
-        await (self._publish if frame[0] == PullFrameKind.PUBLISH else self._store_rest)(writer, spec)
+        return writer
 
     async def _upload(self, spec: ResumableSpec, began_s: float) -> None:
         """Commits the upload first, so that a refusal comes before the content."""
@@ -182,3 +192,7 @@ class PullConnection:
         """
         with suppress(RaftmftError):
             await writer.finish()
+
+
+def _spec_of(offer: Offer) -> ResumableSpec:
+    return ResumableSpec(offer.key, parse_path(offer.path).names, offer.size, offer.overwrite, None, offer.metadata)

@@ -45,7 +45,7 @@ def test_a_file_is_renamed_before_its_removal_only_if_all_members_would_find_it(
     monkeypatch.setattr(planning, "RELEASE_0_7", w.machine.settings.level + levels_to_go)
     server.put("a.csv")
     w.poll()
-    assert (server.names(), server.claims) == ([], claims)
+    assert (server.names(), server.allowed_claims) == ([], claims)
 
 
 def test_a_file_is_taken_in_the_same_run_once_it_has_stopped_changing(w, server):

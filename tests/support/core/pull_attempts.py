@@ -40,7 +40,7 @@ class Server:
         self.before = lambda operation, path: None
         self.verdict = None
         self.claim = b""
-        self.claims = 0
+        self.allowed_claims = 0
         """The number of removals that were allowed to rename their file. This server renames none."""
         self.ctime_ns = 0
         self.size_of = len
@@ -115,11 +115,14 @@ class Server:
         refusal = outcome.value.get("refused", "")
         return Fetched(refusal and "scan result", refusal, True, is_there, not is_there)
 
+    async def sends_again(self, file):
+        return False
+
     async def digest(self, file):
         return blake3(self._read("digest", file)).hexdigest()
 
     async def remove(self, file, target, number, digest="", *, may_claim=False, must_compare=False):
-        self.claims += may_claim
+        self.allowed_claims += may_claim
         if must_compare:
             data = self._read("digest", file)
             if blake3(data).hexdigest() != digest:
@@ -186,6 +189,7 @@ class Running(Pulling):
                 self.machine.pulls.run(self.run),
                 self.server,
                 None,
+                lambda: 0,  # no session, so no file is admitted to a batch
                 PullProgress(),
                 None,
                 self.job_index,
