@@ -36,12 +36,15 @@ from raftmft.wire.worker.resumable import (
     OpenResumable,
     Progress,
     PutResumable,
+    PutResumables,
     QueryResumable,
     Resumed,
 )
 
 QUICK_PUBLISH_BYTES = 8 << 20
 """A file up to this size is published without a last checkpoint, because even its inspection is quick."""
+MAX_PUT_ALL_BYTES = 512 << 10
+"""Leaves space for the paths in a frame to the node."""
 _TEMPORARY = frozenset({"unavailable", "conflict", "error", "no space", LOST})
 
 
@@ -87,12 +90,27 @@ class Resumables:
         parts = self._parts
         if self._parts.upload_pace.is_limited:
             return None
-        stored = parts.inline.stored_form(data) if data else b""
-        progress = await self._parts.lookup.ask(PutResumable(self._session, spec, stored, blake3(data).hexdigest()))
+        progress = await self._parts.lookup.ask(self._put_request(spec, data))
         if progress is not None:
             parts.traffic.bytes_in += len(data)
             parts.traffic.ended(True, OK, began_s)
         return progress
+
+    async def put_all(self, files: Sequence[tuple[ResumableSpec, bytes]], began_s: float) -> int:
+        """Like `put` for the first of these files, in order. Returns their number."""
+        parts = self._parts
+        requests = []
+        size_bytes = 0
+        for spec, data in files:
+            size_bytes += len(data)
+            if parts.upload_pace.is_limited or not self.may_put(len(data)) or size_bytes > MAX_PUT_ALL_BYTES:
+                break
+            requests.append(self._put_request(spec, data))
+        count = await parts.lookup.ask(PutResumables(requests))
+        for _, data in files[:count]:
+            parts.traffic.bytes_in += len(data)
+            parts.traffic.ended(True, OK, began_s)
+        return count
 
     async def create(self, spec: ResumableSpec, began_s: float, *, has_content: bool) -> Progress | ResumableWriter:
         """Creates an upload, or continues the one that has the same key. Returns a writer if the caller `has_content`
@@ -130,6 +148,10 @@ class Resumables:
         """Deletes an upload at the client's request. The file of a complete upload remains."""
         self._parts.begin()
         await self._parts.lookup.ask(DeleteResumable(self._session, key, is_cancelled=True))
+
+    def _put_request(self, spec: ResumableSpec, data: bytes | bytearray) -> PutResumable:
+        stored = self._parts.inline.stored_form(data) if data else b""
+        return PutResumable(self._session, spec, stored, blake3(data).hexdigest())
 
     def _writer(self, key: bytes, resumed: Resumed) -> Progress | ResumableWriter:
         if resumed.begun is None:

@@ -7,7 +7,7 @@ offsets and queries about idle uploads therefore cause no commit.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from blake3 import blake3
 
@@ -18,16 +18,19 @@ from raftmft.core.fs.resumable import missing
 from raftmft.core.fs.resumable_store import Resumable
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.names import bytes_of
+from raftmft.core.outcome import Outcome
 from raftmft.core.state import Refuse
 from raftmft.core.values import ResumableValue
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.ordering import RequestPosition
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.files import own_session
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.workers.workers import Worker
+from raftmft.raft.callbacks import AwaitedResult
 from raftmft.wire.worker import resumable, uploads
 from raftmft.wire.worker.routing import handles
 
@@ -51,6 +54,26 @@ class ResumableUploads:
 
     @handles
     async def _put(self, worker: Worker, request: resumable.PutResumable) -> resumable.Progress | None:
+        if (command := self._put_command(worker, request)) is not None:
+            with suppress(Rejected):
+                return _progress(await self._epoch.value(command))
+        return None
+
+    @handles
+    async def _put_all(self, worker: Worker, request: resumable.PutResumables) -> int:
+        """The entries share their syncs, and each is applied only after the previous one (node/runtime/ordering.py)."""
+        position = None
+        replies = []
+        for put in request.puts:
+            if (command := self._put_command(worker, put)) is None:
+                break
+            position = RequestPosition(lambda successors: None, position)
+            reply: AwaitedResult[Outcome] = AwaitedResult()
+            replies.append((reply, self._epoch.submit(command, reply.set, position=position)))
+        outcomes = [await reply.wait(withdraw) for reply, withdraw in replies]
+        return next((index for index, outcome in enumerate(outcomes) if outcome.rejection), len(outcomes))
+
+    def _put_command(self, worker: Worker, request: resumable.PutResumable) -> c.ResumablePut | None:
         session = own_session(worker, request.session)
         spec = request.spec
         stored = request.stored
@@ -62,10 +85,10 @@ class ResumableUploads:
                 return None
             if stored:
                 self._inline.check_content(is_encrypted=len(stored) > size, size_bytes=len(stored))
-            manifest = Manifest(size, 0, blake3(stored).digest()) if stored else EMPTY
-            return _progress(await self._epoch.value(c.ResumablePut(session, spec, manifest, stored, request.digest)))
         except Refuse, Rejected:
             return None
+        manifest = Manifest(size, 0, blake3(stored).digest()) if stored else EMPTY
+        return c.ResumablePut(session, spec, manifest, stored, request.digest)
 
     @handles
     async def _check_put(self, worker: Worker, request: resumable.CheckPut) -> bool:

@@ -85,11 +85,9 @@ class PullConnection:
         began_s = time.monotonic()
         try:
             if kind == PullFrameKind.FILES:
-                for offer, content in value:
-                    spec = _spec_of(Offer(*offer))
-                    may_put = self._resumables.may_put(len(content))
-                    if not may_put or await self._resumables.put(spec, bytearray(content), began_s) is None:
-                        await self._publish(await self._begun_with(spec, content, began_s), spec)
+                files = [(_spec_of(Offer(*offer)), content) for offer, content in value]
+                for spec, content in files[await self._resumables.put_all(files, began_s) :]:
+                    await self._publish(await self._begun_with(spec, content, began_s), spec)
                 return Result()
             assert kind == PullFrameKind.OFFER, "a file begins with its offer"
             spec = _spec_of(Offer(*value))

@@ -55,6 +55,13 @@ class PutResumable(WorkerRequest[Progress | None]):
     digest: str
 
 
+@message("resumable.put_all", UPLOADS)
+class PutResumables(WorkerRequest[int]):
+    """Performs the first of these in order, without waiting between their entries. The reply is their number."""
+
+    puts: list[PutResumable]
+
+
 @message("resumable.check_put")
 class CheckPut(WorkerRequest[bool]):
     """Asks whether PutResumable would succeed now, without a commit. If not, CreateResumable gives the reason."""
