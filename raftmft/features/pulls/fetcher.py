@@ -84,8 +84,8 @@ class Fetcher:
         self._idle = idle
         self._process: FetchProcess | None = None
         self._address = ""
-        self.claim = b""
-        """The suffix that the last `remove` has given its file, or b"". It is also known after an error."""
+        self.claims: dict[bytes, bytes] = {}
+        """By path, the suffixes that removals have given their files, also after an error. Callers take them out."""
 
     async def entries(
         self, directory: bytes, limit: int, on_truncated: Callable[[str], None] = lambda reason: None
@@ -162,8 +162,11 @@ class Fetcher:
 
         With `must_compare`, the file is read after its claim (claims.py), and must have the `digest`. Raises Different.
         """
-        self.claim = b""
         await self._call("remove", file, target, number, digest, may_claim, must_compare)
+
+    async def remove_all(self, calls: Sequence[tuple[object, ...]]) -> list[bool | None]:
+        """Performs `remove` with each of these arguments at the same time. Returns True for each success."""
+        return list(await self._call("remove_all", calls))
 
     async def log_out(self) -> None:
         """Ends the connection in an orderly way, if there is one, and gives up the process. Raises nothing."""
@@ -242,7 +245,7 @@ class Fetcher:
                     if kind == "storing":
                         limit.deadline = trio.current_time() + MAX_STORING_S
                     elif kind == "claimed":
-                        self.claim = value
+                        self.claims[value[0]] = value[1]
                     elif kind == "progress":
                         self._progress.done = value
                         self._progress.total = max(self._progress.total, value)

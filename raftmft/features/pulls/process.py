@@ -3,7 +3,7 @@
 It performs one call of its node at a time (fetcher.py) and keeps no records. A call is [function, arguments...], and
 the process answers with any number of the first four messages, and then one of the last two:
 
-    ["progress", offset]    ["storing", None]    ["entries", batch]    ["claimed", suffix]
+    ["progress", offset]    ["storing", None]    ["entries", batch]    ["claimed", [path, suffix]]
     ["return", value]       ["error", [class, step, text]]
 
 Its other socket leads to a worker (wire/pull.py).
@@ -11,6 +11,7 @@ Its other socket leads to a worker (wire/pull.py).
 
 from __future__ import annotations
 
+import copy
 import socket
 import time
 from collections.abc import Generator, Sequence
@@ -211,12 +212,23 @@ class Calls:
         if target is not None and self._remote.stat(target) is not None:
             target = target.removesuffix(file.name) + numbered(file.name, number)
         if may_claim and not file.claim and (claimed := self._claim(file)):
-            self._node.send("claimed", claimed.claim)
+            self._node.send("claimed", [file.path, claimed.claim])
             with suppress(NotFound):  # the server may only have pretended to rename it
                 self._remove_claimed(claimed, target, digest, must_compare=must_compare)
                 return self._confirm_removal(file)
-            self._node.send("claimed", b"")
+            self._node.send("claimed", [file.path, b""])
         self._remove(_on_server(file), target, digest if must_compare else "")
+
+    def remove_all(self, calls: list[list[Any]]) -> list[bool | None]:
+        """See Fetcher."""
+
+        def remove(remote: Remote, arguments: list[Any]) -> bool:
+            lane = copy.copy(self)
+            lane._remote = remote
+            lane.remove(*arguments)
+            return True
+
+        return list(self._lanes.map(remove, calls))
 
     def _claim(self, file: RemoteFile) -> RemoteFile | None:
         """Returns the claimed file, or None if the server does not rename it."""

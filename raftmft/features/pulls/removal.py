@@ -7,6 +7,9 @@ with its listed size. A wrong size cannot show that the file has grown since, no
 
 from __future__ import annotations
 
+from itertools import compress
+from posixpath import dirname
+
 import trio
 
 from raftmft.core.names import text_of
@@ -59,6 +62,8 @@ class Removal:
         self._recorded_s = trio.current_time()
         self.count = 0
         """The number of files that the attempt has removed."""
+        self.directories: set[bytes] = set()
+        """Those in which the server has shown that it removes files."""
         self.vanished: set[bytes] = set()
         """The keys of taken files that seem to have been removed by their download. A listing must confirm that."""
 
@@ -90,7 +95,7 @@ class Removal:
                     file, target, self._run.id, record.digest, may_claim=may_claim, must_compare=must_compare
                 )
             finally:
-                file = file._replace(claim=file.claim or self._fetcher.claim)
+                file = file._replace(claim=file.claim or self._fetcher.claims.pop(file.path, b""))
         except Different:
             return await self._handle_different(file, record)
         except NotFound:
@@ -105,10 +110,29 @@ class Removal:
         for job, other in others:
             if other is not None and other.key != record.key:
                 self._shared.setdefault(job.id, []).append(other.key)
-        self.count += 1
-        if trio.current_time() - self._recorded_s >= RECORD_EVERY_S:
-            await self.record()
+        self.directories.add(dirname(file.path))
+        await self._count(1)
         return True
+
+    async def remove_all(self, files: list[RemoteFile]) -> list[RemoteFile]:
+        """Removes those of the files that are taken and need no special care, and returns them. Reports no failures."""
+        await self._planner.directories.find_neighbors()
+        calls = {}
+        for file in files:
+            record = self._recorder.record_of(file)
+            if record is None or record.state != TAKEN or dirname(file.path) not in self.directories:
+                continue
+            if record.size == file.size and not (
+                self._planner.records_of_others(file) or self._reason_to_keep(file, record)
+            ):
+                target = self._planner.selection.moved_path(file.path)
+                must_compare = await self._must_compare(file, record)
+                calls[file] = (file, target, self._run.id, record.digest, self._planner.may_claim, must_compare)
+        self._recorder.check_settings()
+        removed = list(compress(calls, await self._fetcher.remove_all(list(calls.values()))))
+        self._unrecorded += [file.key(self._job.settings.connection) for file in removed]
+        await self._count(len(removed))
+        return removed
 
     async def give_up(self, file: RemoteFile, reason: str) -> None:
         """Records why a taken file stays on the server for now."""
@@ -164,6 +188,11 @@ class Removal:
             except FileError as error:
                 report.add_problem(text_of(marker.path), f"the marker cannot be {self._planner.removal}: {error}")
         await self._recorder.mark(Mark.MARKER_REMOVED, removed)
+
+    async def _count(self, removed: int) -> None:
+        self.count += removed
+        if trio.current_time() - self._recorded_s >= RECORD_EVERY_S:
+            await self.record()
 
     async def _must_compare(self, file: RemoteFile, record: FileRecord) -> bool:
         """Returns whether only a reading can show that the server has the content that was stored."""

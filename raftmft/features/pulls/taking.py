@@ -1,6 +1,6 @@
 """Takes the files that are ready, removes them on the server, and records why either has failed.
 
-A *batch* takes consecutive small files, but reports no errors. The rest is done one file at a time.
+A *batch* does that for consecutive small files, but reports no errors. The rest is done one file at a time.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class Taker:
     async def advance(self, file: RemoteFile, upcoming: Iterable[PullDecision]) -> RemoteFile | None:
         """Performs a batch of the `upcoming` files, which begin with this one, unless it was part of an earlier batch.
 
-        Returns None if nothing remains to be done for the file, and otherwise the file.
+        Returns None if nothing remains to be done for the file, and otherwise the file with any claim that it now has.
         """
         if self._may_batch and len(batch := self._batch_of(upcoming)) >= MIN_BATCH_FILES:
             await self._perform(batch)
@@ -196,7 +196,11 @@ class Taker:
             size_bytes += file.size
             if file in self._batched or not _is_small(file) or size_bytes > MAX_BATCH_BYTES:
                 break
-            if decision.action != Action.TAKE or not self._may_read_ahead(file, size_bytes):
+            if decision.action == Action.REMOVE:
+                may_join = dirname(file.path) in self._removal.directories
+            else:
+                may_join = self._may_read_ahead(file, size_bytes)
+            if not may_join:
                 break
             batch.append(decision)
         return batch
@@ -208,20 +212,24 @@ class Taker:
         return is_repeatable and is_new and self._planner.admits(file, batch_bytes, self._session())
 
     async def _perform(self, batch: list[PullDecision]) -> None:
-        new = [(one.file, self._planner.offer_of(one.file)) for one in batch]
-        self._progress.begin("fetching", text_of(batch[0].file.path), batch[0].file.size)
+        files = [one.file for one in batch]
+        new = [(one.file, self._planner.offer_of(one.file)) for one in batch if one.action == Action.TAKE]
+        self._progress.begin("fetching", text_of(files[0].path), files[0].size)
         began_s = trio.current_time()
         async with self._tentatively():
             await self._fetcher.fetch_all(new, self._open_session)
+            if self._settings.after != KEEP:
+                for file, offer in new:
+                    if self._recorder.state_of(file) == TAKEN:
+                        self._removal.was_read(offer.key, file.ctime_ns, began_s)
+                self._batched |= dict.fromkeys(await self._removal.remove_all(files))
         missing = []
-        for file, offer in new:
-            if (state := self._recorder.state_of(file)) not in READ:
-                missing.append(file)
-            elif state == TAKEN and self._settings.after != KEEP:
-                self._removal.was_read(offer.key, file.ctime_ns, began_s)
-                self._batched[file] = file
+        for file in files:
+            claimed = file._replace(claim=self._fetcher.claims.pop(file.path, b""))
+            if (state := self._recorder.state_of(file)) in READ:
+                self._batched.setdefault(file, claimed if state == TAKEN and self._settings.after != KEEP else None)
             else:
-                self._batched[file] = None
+                missing.append(file)
         if missing:  # the first has ended the batch, so it is tried alone
             self._batched.setdefault(missing[0], missing[0])
 

@@ -1,4 +1,4 @@
-"""A job reads small files at the same time, and publishes them in order, as far as the server allows it."""
+"""A job reads and removes small files at the same time, and publishes them in order, as far as the server allows it."""
 
 import pytest
 from blake3 import blake3
@@ -104,6 +104,17 @@ def test_objects_are_taken_and_moved_in_batches(jobs, minio):
     assert jobs.finish("objects")["failures"] == []
     assert jobs.published("objects") == digests(files)
     assert bucket.files() == {f"done/{name}": content for name, content in files.items()}
+
+
+def test_files_are_removed_at_the_same_time(jobs):
+    outbox = filled()
+    claims = []
+    outbox.before_changes = [lambda: claims.append(sum(".raftmft-" in name for name in outbox.names()))] * 100
+    with polled(jobs, "removing", outbox, after="delete") as job:
+        assert_all_taken_in_order(job)
+        assert job.names_in_state("removed") == sorted(NAMES)
+    assert outbox.names() == []
+    assert max(claims) > 1
 
 
 def test_a_file_that_is_replaced_during_the_removals_is_taken_too(jobs):

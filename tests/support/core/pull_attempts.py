@@ -39,7 +39,7 @@ class Server:
         self.calls = []
         self.before = lambda operation, path: None
         self.verdict = None
-        self.claim = b""
+        self.claims = {}
         self.allowed_claims = 0
         """The number of removals that were allowed to rename their file. This server renames none."""
         self.ctime_ns = 0
