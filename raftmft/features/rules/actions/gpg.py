@@ -60,6 +60,10 @@ class Gpg:
         self._imported: dict[tuple[str, str], list[str]] = {}
         self._listed: dict[tuple[str, bool], tuple[list[Key], float]] = {}
 
+    def is_intact(self) -> bool:
+        """Whether the imported keys still exist. A cleanup such as systemd's RemoveIPC may have removed them."""
+        return any(self._home.glob("pubring.*"))
+
     async def run(
         self,
         *arguments: str,
@@ -118,8 +122,8 @@ class Gpg:
         if (option, text) in self._imported:
             return self._imported[option, text]
         armor = _key_blocks(text)
-        if "PRIVATE KEY" in armor and not self._home.is_relative_to(MEMORY):
-            raise environment_error(f"{MEMORY} is not writable")
+        if "PRIVATE KEY" in armor:
+            _require_memory(self._home)
         if "\n\n-----END" in armor:  # newer versions of gpg skip it silently
             raise Failed(
                 f"gpg cannot import an empty key block in {option}=; export the key again with gpg --armor", final=True
@@ -164,7 +168,7 @@ class Gpg:
         return not report.has_wrong_passphrase
 
 
-_KEYRINGS = IdlePool[Gpg](MAX_IDLE_KEYRINGS)
+_KEYRINGS = IdlePool[Gpg](MAX_IDLE_KEYRINGS, Gpg.is_intact)
 
 
 def kept_gpg(passphrase: str, *keys: str) -> AbstractAsyncContextManager[Gpg]:
@@ -191,6 +195,8 @@ async def temporary_gpg(passphrase: str) -> AsyncIterator[Gpg]:
         except OSError as error:
             raise _not_writable(error) from None
         stack.push_async_callback(_finish, remover)
+        if passphrase:
+            _require_memory(home)
         _write(home / "passphrase", passphrase.removeprefix(_BOM).partition("\n")[0].removesuffix("\r"))
         _write(home / "gpg-agent.conf", _AGENT_CONFIGURATION)
         yield Gpg(home)
@@ -212,6 +218,11 @@ def remove_abandoned_keyrings() -> None:
                     fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                     if lock.read():  # An empty file is about to be locked.
                         shutil.rmtree(home)
+
+
+def _require_memory(home: Path) -> None:
+    if not home.is_relative_to(MEMORY):
+        raise Failed(f"private keys are kept only in memory, but {MEMORY} is not writable; mount it", is_local=True)
 
 
 def _write(path: Path, text: str) -> None:

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import time
 import zlib
@@ -498,6 +499,14 @@ async def test_a_changed_option_applies_to_the_next_file(gpg, changed):
     await perform("decrypt", message, **options)
     with pytest.raises(Failed, match=error):
         await perform("decrypt", message, **options | change)
+
+
+async def test_a_keyring_that_has_disappeared_is_replaced(gpg):
+    async with gpg_module.kept_gpg("", gpg.public["ours"]) as removed:
+        await removed.import_keys("key", gpg.public["ours"])
+    shutil.rmtree(removed._home)
+    async with gpg_module.kept_gpg("", gpg.public["ours"]) as keyring:
+        assert await keyring.keys_of("key", gpg.public["ours"])
 
 
 async def test_keys_are_listed_again_when_one_expires(gpg, gpg_runs, monkeypatch):
