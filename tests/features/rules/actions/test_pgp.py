@@ -521,7 +521,7 @@ async def test_keys_are_listed_again_when_one_expires(gpg, gpg_runs, monkeypatch
 def test_private_keys_are_never_written_to_a_disk(gpg, monkeypatch):
     monkeypatch.setattr(gpg_module, "MEMORY", "/nonexistent")
     assert_fails("is not writable", gpg.decrypt, b"", final=False)
-    assert convert("encrypt", RECORDS, key=gpg.public["partner"])
+    assert convert("encrypt", RECORDS, key=gpg.public["partner"], passphrase="")
 
 
 KILLED_NODE = """
