@@ -134,3 +134,11 @@ async def test_an_event_and_its_rule_are_seldom_read(node, autojump_clock):
     assert finished(node) == NAMES
     assert sum(text.startswith("SELECT * FROM events") for text in statements) <= 6 * len(NAMES)
     assert sum(text.startswith("SELECT spec FROM") for text in statements) <= 1
+
+
+async def test_a_follower_under_a_legal_hold_is_audited_once(node, autojump_clock):
+    await queue(node, "delete", NAMES[:3], attempts=1)
+    node.ok(c.HoldAdd("case", f"/ann/{NAMES[1]}"))
+    await deliver(node)
+    refusals = node.machine.catalog.rows("SELECT 1 FROM audit WHERE kind = 'retention' AND outcome LIKE '%EventFile%'")
+    assert len(refusals) == 1

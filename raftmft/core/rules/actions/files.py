@@ -29,6 +29,7 @@ from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.enforcement.minimum_periods import NO_MINIMUM, MinimumPeriod, Reason
 from raftmft.core.rules import file_lists, retries
 from raftmft.core.rules.actions.commands import (
@@ -144,7 +145,10 @@ class FileActions:
         if command.turn == IF_NEXT:
             if (queued := self._events.get(command.event)) is None or queued.blocked or not self.is_plain(queued):
                 raise Refuse(Code.CONFLICT, "the event is not the next one of its queue")
-            command = replace(command, turn=0)
+            try:
+                return self.apply_recorded(replace(command, turn=0))
+            except Protected as refusal:  # the event's own attempt will cause the audit record
+                raise Refuse(Code.CONFLICT, str(refusal)) from None
 
         def record(event: Event, error: str) -> None:
             result = ActionResult(GAVE_UP, error) if error else ActionResult(SUCCEEDED, command.answer)
