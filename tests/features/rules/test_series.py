@@ -138,6 +138,9 @@ async def test_an_event_and_its_rule_are_seldom_read(node, autojump_clock):
 
 async def test_a_follower_under_a_legal_hold_is_audited_once(node, autojump_clock):
     await queue(node, "delete", NAMES[:3], attempts=1)
+    for name in "ab":
+        node.ok(c.AdminTokenAdd(name, "admin", name * 64))
+    node.ok(c.KeepersSet(("token:a", "token:b")))
     node.ok(c.HoldAdd("case", f"/ann/{NAMES[1]}"))
     await deliver(node)
     refusals = node.machine.catalog.rows("SELECT 1 FROM audit WHERE kind = 'retention' AND outcome LIKE '%EventFile%'")
