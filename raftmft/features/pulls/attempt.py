@@ -57,6 +57,7 @@ MAX_WAITS = 2
 MAX_EXTRA_LISTINGS = 2
 """Limits the listings that only check whether files have left the server."""
 MAX_LISTINGS = 20
+_BEFORE_SESSION = (ConnectionStep.CONNECT, ConnectionStep.HANDSHAKE, ConnectionStep.LOGIN)
 RECONNECT_PAUSES_S = (0.5, 2.0, 10.0)
 """The pauses before an interrupted step is repeated. A transfer that has advanced begins with the first one again."""
 MIN_ADVANCE_BYTES = 8 << 20
@@ -414,7 +415,8 @@ class Attempt:
                     reached = self._progress.done
                 was_connected = error.step in (ConnectionStep.LIST, ConnectionStep.TRANSFER)
                 is_back_soon = bool(failures) and error.step in (ConnectionStep.CONNECT, ConnectionStep.HANDSHAKE)
-                if failures == len(RECONNECT_PAUSES_S) or not (was_connected or is_back_soon):
+                is_limited = self._taker.may_be_limited and error.step in _BEFORE_SESSION
+                if failures == len(RECONNECT_PAUSES_S) or not (was_connected or is_back_soon or is_limited):
                     raise
                 log.info("job %s: connecting again: %s", self._job.name, error, extra=fields(index=self._run.id))
             await trio.sleep(RECONNECT_PAUSES_S[failures])

@@ -86,6 +86,9 @@ class Fetcher:
         self._address = ""
         self.claims: dict[bytes, bytes] = {}
         """By path, the suffixes that removals have given their files, also after an error. Callers take them out."""
+        self.unstored: dict[bytes, bytes] = {}
+        """By key, the content that `fetch_all` has read in vain. `fetch` uses it, because a mailbox may remove a file
+        some time after its download. Callers take out what is stored."""
 
     async def entries(
         self, directory: bytes, limit: int, on_truncated: Callable[[str], None] = lambda reason: None
@@ -119,7 +122,9 @@ class Fetcher:
         await self._attach_worker(open_session)
         is_repeatable = file.etag or file.ctime_ns  # S3 and mounts keep their files
         spool = [] if is_repeatable or file.size > MAX_SPOOLED_BYTES else [self._spool_directory, MAX_SPOOLED_BYTES]
-        return Fetched(*await self._call("fetch", file, offer, list(known), times.value, spool))
+        fetched = await self._call("fetch", file, offer, list(known), times.value, spool, self.unstored.get(offer.key))
+        self.unstored.pop(offer.key, None)
+        return Fetched(*fetched)
 
     async def fetch_all(self, files: Sequence[tuple[RemoteFile, Offer]], open_session: OpenSession) -> None:
         """Reads small files at the same time, and stores them in order, up to the first that causes any doubt."""
@@ -246,6 +251,8 @@ class Fetcher:
                         limit.deadline = trio.current_time() + MAX_STORING_S
                     elif kind == "claimed":
                         self.claims[value[0]] = value[1]
+                    elif kind == "unstored":
+                        self.unstored[value[0]] = value[1]
                     elif kind == "progress":
                         self._progress.done = value
                         self._progress.total = max(self._progress.total, value)

@@ -1,9 +1,10 @@
 """The fetch process, which does all the talking to a partner's server for one run.
 
 It performs one call of its node at a time (fetcher.py) and keeps no records. A call is [function, arguments...], and
-the process answers with any number of the first four messages, and then one of the last two:
+the process answers with any number of the first five messages, and then one of the last two:
 
     ["progress", offset]    ["storing", None]    ["entries", batch]    ["claimed", [path, suffix]]
+    ["unstored", [key, content]]
     ["return", value]       ["error", [class, step, text]]
 
 Its other socket leads to a worker (wire/pull.py).
@@ -134,6 +135,7 @@ class Calls:
         """Such a rename is not atomic, so further claims would only cost a second download each."""
         self._spool = Spool()
         self._fetched = Reading()
+        self._content: bytes | None = None
         self._refusal: Result | None = None
         """The worker's result, if it has come before the end of the current file."""
 
@@ -147,6 +149,7 @@ class Calls:
 
     def close(self) -> None:
         """Logs out."""
+        self._lanes.log_out()
         self._remote.close()
 
     def check(self) -> None:
@@ -158,6 +161,7 @@ class Calls:
 
     def entries(self, directory: bytes) -> None:
         """Sends the entries of a directory in batches, also those before an error."""
+        self._lanes.log_out()
         batch: list[RemoteEntry] = []
         try:
             for entry in self._remote.entries(directory):
@@ -169,8 +173,16 @@ class Calls:
             if batch:
                 self._node.send("entries", batch)
 
-    def fetch(self, file: list[Any], offer: list[Any], known: list[str], times: str, spool: list[Any]) -> Fetched:
-        """Passes a file to the worker, and has it published unless its digest is `known`."""
+    def fetch(
+        self, file: list[Any], offer: list[Any], known: list[str], times: str, spool: list[Any], content: bytes | None
+    ) -> Fetched:
+        """Passes a file to the worker, and has it published unless its digest is `known`.
+
+        `content` is what `fetch_all` has read of it. The server is then not asked again.
+        """
+        self._content = content
+        if content is None:
+            self._lanes.log_out()
         try:
             return self._fetch(_on_server(RemoteFile(*file)), Offer(*offer), known, Times(times), spool)
         except CannotResume:  # the partial upload has been discarded
@@ -178,11 +190,24 @@ class Calls:
 
     def fetch_all(self, files: list[list[Any]]) -> None:
         """See Fetcher."""
-        with closing(self._lanes.map(_read_small, files)) as results:
-            for group in batched(takewhile(bool, results), FILES_AT_ONCE, strict=False):
-                self._refusal = None
-                if self._end(PullFrameKind.FILES, group).reason:
-                    return
+        unstored: dict[bytes, bytes] = {}
+
+        def read(remote: Remote, item: list[Any]) -> tuple[Offer, bytes]:
+            offer = Offer(*item[1])
+            unstored[offer.key] = _read_small(remote, RemoteFile(*item[0]))
+            return offer, unstored[offer.key]
+
+        try:
+            with closing(self._lanes.map(read, files)) as results:
+                for group in batched(takewhile(bool, results), FILES_AT_ONCE, strict=False):
+                    self._refusal = None
+                    if self._end(PullFrameKind.FILES, group).reason:
+                        return
+                    for offer, _ in filter(None, group):
+                        del unstored[offer.key]
+        finally:
+            for entry in unstored.items():
+                self._node.send("unstored", entry)
 
     def sends_again(self, fields: list[Any]) -> bool:
         """See Fetcher. Some mailboxes remove a file only at the logout."""
@@ -304,8 +329,10 @@ class Calls:
         try:
             if not self._send_content(file, first, is_hashed=not offset):
                 return Fetched(*self._end(PullFrameKind.SUSPEND), was_opened=True)
-            has_vanished = self._remote.has_vanished
-            if offset:
+            has_vanished = self._content is None and self._remote.has_vanished
+            if self._content is not None:  # the server may have had another file since
+                digest, is_verified = blake3(self._content).hexdigest(), False
+            elif offset:
                 if first.is_touched:
                     raise CannotResume(f"the time of {checks.shown(file.path)} has changed")
                 digest = self._hashed(file, Reading()).digest if known and not has_vanished else ""
@@ -324,7 +351,7 @@ class Calls:
 
     def _send_content(self, file: RemoteFile, reading: Reading, *, is_hashed: bool) -> bool:
         """Returns False if the worker has refused the file before its end, and it cannot be rescued."""
-        with closing(self._read(file, reading)) as pieces:
+        with closing(self._read(file, reading, self._content)) as pieces:
             for piece in pieces:
                 self._spool.write(piece)
                 if self._refusal is None and self._worker.has_input():
@@ -399,10 +426,14 @@ class Calls:
         except StreamClosed:
             return Result("connection lost", SESSION_ENDED)
 
-    def _read(self, file: RemoteFile, reading: Reading) -> Generator[memoryview]:
+    def _read(self, file: RemoteFile, reading: Reading, content: bytes | None = None) -> Generator[memoryview]:
         """Yields the content from `reading.length` on, in pieces that fit into a frame, and reports the progress."""
+        if content is None:
+            pieces = whole_files.read(self._remote, file.path, _entry_of(file), reading.length)
+        else:
+            pieces = (piece for piece in [content[reading.length :]])
         try:
-            with closing(whole_files.read(self._remote, file.path, _entry_of(file), reading.length)) as pieces:
+            with closing(pieces):
                 for piece in pieces:
                     for start in range(0, len(piece), pull.MAX_DATA_BYTES):
                         yield (part := memoryview(piece)[start : start + pull.MAX_DATA_BYTES])
@@ -414,17 +445,15 @@ class Calls:
             reading.is_touched = True
 
 
-def _read_small(remote: Remote, item: list[Any]) -> tuple[list[Any], bytes]:
-    """Returns the offer and the content. Raises FileError unless the file is exactly as it was listed."""
-    fields, offer = item
-    file = RemoteFile(*fields)
+def _read_small(remote: Remote, file: RemoteFile) -> bytes:
+    """Raises FileError unless the file is exactly as it was listed."""
     content = b""
     with closing(remote.read(file.path, _entry_of(file))) as pieces:
         while len(content) <= file.size and (piece := next(pieces, None)) is not None:
             content += piece
     if len(content) != file.size:
         raise checks.changed(file.path)
-    return offer, content
+    return content
 
 
 def _on_server(file: RemoteFile) -> RemoteFile:

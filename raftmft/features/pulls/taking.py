@@ -62,7 +62,9 @@ class Taker:
         self._check_user = check_user
         self._rescuer = rescuer
         self._session = session
-        self._may_batch = True
+        self._may_batch = planner.may_use_lanes()
+        self.may_be_limited = False
+        """Whether a refused login may be due to this attempt's further connections."""
         self._next_test_s = 0.0
         self._untested: Counter[bytes] = Counter()
         self._is_repeatable: dict[bytes, bool] = {}
@@ -208,7 +210,8 @@ class Taker:
     def _may_read_ahead(self, file: RemoteFile, batch_bytes: int) -> bool:
         """The user's limits must admit the file together with those before it."""
         is_repeatable = bool(file.etag or self._is_repeatable.get(dirname(file.path)))
-        is_new = not self._planner.comparable(file.key(self._settings.connection))
+        key = file.key(self._settings.connection)
+        is_new = key not in self._fetcher.unstored and not self._planner.comparable(key)
         return is_repeatable and is_new and self._planner.admits(file, batch_bytes, self._session())
 
     async def _perform(self, batch: list[PullDecision]) -> None:
@@ -227,6 +230,7 @@ class Taker:
         for file in files:
             claimed = file._replace(claim=self._fetcher.claims.pop(file.path, b""))
             if (state := self._recorder.state_of(file)) in READ:
+                self._fetcher.unstored.pop(file.key(self._settings.connection), None)
                 self._batched.setdefault(file, claimed if state == TAKEN and self._settings.after != KEEP else None)
             else:
                 missing.append(file)
@@ -240,6 +244,7 @@ class Taker:
             yield
         except RemoteError:
             self._may_batch = False
+            self.may_be_limited = True
             await trio.sleep(TICK_S)  # for the server to notice that the connections have ended
 
     async def _compared_instead(self, file: RemoteFile, earlier: dict[str, FileRecord]) -> Fetched | None:

@@ -32,15 +32,23 @@ class Lanes:
         self._remote = remote
         self._endpoint = endpoint
         self._count = self._max_count = MAX_LANES if isinstance(remote, Shareable) else MAX_LOGINS
+        self._remotes = [remote]
+        self._logins = ExitStack()
+
+    def log_out(self) -> None:
+        """Ends the additional logins, which `map` keeps for its next call."""
+        del self._remotes[1:]
+        self._logins.close()
 
     def map[Item, Value](self, work: Callable[[Remote, Item], Value], items: Iterable[Item]) -> Generator[Value | None]:
         """Yields the results in order, with None for a FileError and for the items that had not begun by then.
 
-        Raises any other RemoteError of `work`. Once the generator is closed, all lanes have ended and logged out.
+        Raises any other RemoteError of `work`. Once the generator is closed, all lanes have ended.
         """
         idle: SimpleQueue[Remote] = SimpleQueue()
-        remotes = [self._remote]
-        idle.put(self._remote)
+        remotes = self._remotes
+        for remote in remotes:
+            idle.put(remote)
         opening = threading.Lock()
         failed = threading.Event()
 
@@ -48,7 +56,7 @@ class Lanes:
             with opening:
                 if idle.empty() and len(remotes) < self._max_count:
                     try:
-                        remotes.append(self._another(logins))
+                        remotes.append(self._another())
                         idle.put(remotes[-1])
                     except RemoteError:
                         self._max_count = len(remotes)
@@ -65,16 +73,16 @@ class Lanes:
             finally:
                 idle.put(remote)
 
-        with ExitStack() as logins, ThreadPoolExecutor(self._count) as threads:
+        with ThreadPoolExecutor(self._count) as threads:
             try:
                 yield from threads.map(run, items)
             finally:
                 self._count = max(1, self._count // 2) if failed.is_set() else min(self._count + 1, self._max_count)
                 failed.set()
 
-    def _another(self, logins: ExitStack) -> Remote:
+    def _another(self) -> Remote:
         if isinstance(self._remote, Shareable):
             return self._remote.shared()
         remote = connect(self._endpoint)
-        logins.callback(remote.close)
+        self._logins.callback(remote.close)
         return remote

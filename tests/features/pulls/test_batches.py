@@ -1,9 +1,12 @@
 """A job reads and removes small files at the same time, and publishes them in order, as far as the server allows it."""
 
+import errno
+
 import pytest
 from blake3 import blake3
 
 from raftmft.features.pulls.taking import MIN_TESTED_FILES
+from raftmft.outbound.remote.lanes import MAX_LOGINS
 from tests.support.cluster.polled_outbox import polled
 from tests.support.cluster.pull_jobs import Jobs, digests
 from tests.support.partners.directories import on_minio
@@ -131,3 +134,48 @@ def test_a_server_that_refuses_deletions_is_left_with_one_renamed_file(jobs):
         job.poll()
         assert job.stored() == NAMES
     assert sum(".raftmft-" in name for name in outbox.names()) == 1
+
+
+def test_a_file_that_was_read_ahead_in_vain_is_not_requested_again(jobs):
+    """A mailbox may remove it some time after its download, which no test can show."""
+    outbox = filled()
+    open_file = outbox.open
+
+    def refuse_the_fourth_once(path):
+        if path.endswith(NAMES[3]) and not outbox.offers[3].opens:
+            outbox.offers[3].opens += 1
+            raise OSError(errno.EIO, "busy")
+        return open_file(path)
+
+    outbox.open = refuse_the_fourth_once
+    with polled(jobs, "in-vain", outbox) as job:
+        assert_all_taken_in_order(job)
+    assert [offer.opens for offer in outbox.offers[4:]] == [1] * (len(NAMES) - 4)
+
+
+def test_a_connection_with_a_limit_gets_no_further_sessions(jobs):
+    outbox = filled()
+    with polled(jobs, "limited", outbox, "ftps", after="delete") as job:
+        jobs.call("PATCH", "connections/limited", {"parallel": 1})
+        assert_all_taken_in_order(job)
+    assert outbox.logins == [True]
+
+
+def test_further_ftps_sessions_serve_both_downloads_and_removals(jobs):
+    outbox = filled()
+    with polled(jobs, "kept", outbox, "ftps", after="delete") as job:
+        assert_all_taken_in_order(job)
+    assert len(outbox.logins) <= 1 + MAX_LOGINS  # one is the test for a mailbox
+
+
+def test_a_login_that_is_refused_after_the_test_for_a_mailbox_is_repeated(jobs):
+    class Refusals(list):
+        def append(self, is_accepted):
+            super().append(is_accepted)
+            outbox.habits.max_logins = 0 if len(self) < 3 else 100
+
+    outbox = filled()
+    outbox.logins = Refusals()
+    with polled(jobs, "again", outbox, "ftps") as job:
+        assert_all_taken_in_order(job)
+    assert outbox.logins == [True, False, False, True]

@@ -40,6 +40,7 @@ class Server:
         self.before = lambda operation, path: None
         self.verdict = None
         self.claims = {}
+        self.unstored = {}
         self.allowed_claims = 0
         """The number of removals that were allowed to rename their file. This server renames none."""
         self.ctime_ns = 0
