@@ -275,7 +275,9 @@ class Attempt:
                 self._leave_unsettled(decision.file)
             else:
                 self._count(decision)
-        self._taker.expect(ready)
+        # A server that has none of the files of earlier runs may remove each some time after its download.
+        may_be_mailbox = self._settings.after == KEEP and self._job.taken_files > 0 and not done
+        self._taker.expect([] if may_be_mailbox else ready)
         for position, decision in enumerate(ready):
             self._progress.files_left = len(ready) - position
             if position and not position % MAX_FILES:

@@ -85,7 +85,7 @@ class Taker:
         """Whether a file that was not stored may have left the server, which only another listing can show."""
 
     def expect(self, ready: list[PullDecision]) -> None:
-        """Begins the work on a listing."""
+        """Begins the work on a listing. Only the directories of the `ready` files are tested for batches."""
         self._batched = {}
         self._untested = Counter(dirname(one.file.path) for one in ready if _is_small(one.file) and not one.file.etag)
 
