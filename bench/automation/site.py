@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import getpass
-import hashlib
+import shutil
 import time
-import zipfile
 from collections.abc import Callable
 from pathlib import Path
 
@@ -88,14 +87,11 @@ class Site:
 
     def stored_digests(self, directory: str) -> dict[str, str]:
         """Downloads a directory of the user `demo`, and returns the same as `digests` does for a local one."""
-        path = self.stage.folder / "download.zip"
-        self.web.curl("--output", str(path), f"{self.web.url}/zip?dir=/{directory}")
-        with zipfile.ZipFile(path) as archive:
-            return {
-                name: hashlib.file_digest(archive.open(name), "sha256").hexdigest()
-                for name in archive.namelist()
-                if not name.endswith("/")
-            }
+        copy = self.stage.new_directory()
+        self.cluster.sftp("n1", f'get -r {directory} "{copy}"', timeout_s=3600)
+        found = digests(copy / directory)
+        shutil.rmtree(copy)
+        return found
 
     def verify(self, directory: str, expected: Path) -> None:
         """Ends the benchmark unless a directory of the user `demo` has exactly the files of a local one."""

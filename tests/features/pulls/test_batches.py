@@ -183,10 +183,10 @@ def test_a_login_that_is_refused_after_the_test_for_a_mailbox_is_repeated(jobs):
 
 def test_a_server_that_has_dropped_the_taken_files_is_read_one_file_at_a_time(jobs):
     outbox = Outbox()
-    outbox.put("first.csv", b"first")
+    first = outbox.put("first.csv", b"first")
     with polled(jobs, "dropping", outbox) as job:
         job.poll()
-        outbox.offers.clear()
+        outbox.withdraw(first)
         for name in NAMES:
             outbox.put(name, name.encode())
         assert job.poll()["state"] == "ok"
