@@ -13,6 +13,7 @@ import math
 import re
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from functools import lru_cache
 
 from raftmft.text.display import counted
 
@@ -83,6 +84,7 @@ def size_text(size: int) -> str:
     return f"{value:.1f} TiB"
 
 
+@lru_cache(256)
 def duration_of(text: str) -> int:
     """Returns the seconds in 90s, 90 min, 1h30m, 30 days, 1w, 6mo or 7 years. "m" is minutes; "M" is refused."""
     try:

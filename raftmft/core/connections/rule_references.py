@@ -6,6 +6,7 @@ import json
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any
 
 from raftmft.core.connections.store import ConnectionReference, ConnectionStore
@@ -22,8 +23,13 @@ def connection_of(action: Any) -> str:
     """Returns the name of the connection through which a stored action pushes, or ""."""
     with suppress(KeyError, TypeError, ValueError):
         if (line := str(action["line"])).startswith("push ") and _OPTION in line:
-            return next((word.removeprefix(_OPTION) for word in shlex.split(line) if word.startswith(_OPTION)), "")
+            return _connection_in(line)
     return ""
+
+
+@lru_cache(4096)
+def _connection_in(line: str) -> str:
+    return next((word.removeprefix(_OPTION) for word in shlex.split(line) if word.startswith(_OPTION)), "")
 
 
 def connections_of(spec: Mapping[str, Any]) -> list[str]:

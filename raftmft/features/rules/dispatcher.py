@@ -40,6 +40,7 @@ MAX_PROBES = 64
 
 MAX_COMMANDS = 16
 LOGIN_PROVEN_S = 5.0
+DRAIN_CHECK_S = 0.25
 SILENT_S = 90
 """A push without progress is reported after this time. It continues, because the partner may only be slow."""
 RULES_PER_S = 2000
@@ -115,6 +116,7 @@ class Dispatcher:
         self._outdated: set[str] = set()
         """The rules that may have events under a former version, other than those in `_following`."""
         self._following: set[str] = set()
+        self._serves_until = -math.inf
         self._wake = trio.Event()
         state.subscribe(self._applied)
         state.on_installed(lambda: self._wake.set())
@@ -192,6 +194,15 @@ class Dispatcher:
             return sorted(self._available()) or [self._me]
         return [self._me]
 
+    def _is_draining(self) -> bool:
+        """Finding that out costs as much as a commit, so a negative answer serves the next few events."""
+        if trio.current_time() < self._serves_until:
+            return False
+        if self._me not in self._members():
+            return True
+        self._serves_until = trio.current_time() + DRAIN_CHECK_S
+        return False
+
     def _next_member(self) -> str:
         return min(self._members(), key=lambda member: member <= self._me)
 
@@ -249,7 +260,7 @@ class Dispatcher:
             elif urgent or not self._events.due(one.member, rule, now, 1, one.name):  # a probe needs only one event
                 self._begin_commit(key, rule, EventsRoute(self._me, due[:1]))
         elif not one.holds(target.subject, now) and running < current.spec["parallel"] + bool(urgent):
-            if one.member and self._store.has_login(target) and self._me not in self._members():  # it is draining
+            if one.member and self._store.has_login(target) and self._is_draining():
                 if not queues.slots:
                     self._begin_commit(key, rule, EventsRoute(self._me, due[:1], self._next_member()))
                 return None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from raftmft.errors import ConfigError
@@ -165,6 +166,7 @@ def names_host(url: str) -> bool:
     return not url.startswith("//", 3) and ("." in first or first == "localhost")
 
 
+@lru_cache(1024)
 def server_of(url: str, default_port: int = 22, scheme: str = "sftp") -> SftpUrl:
     """Parses an SFTP location. The path is absolute unless it starts with /~/. Raises ConfigError."""
     if scp := _SCP.fullmatch(url):

@@ -59,6 +59,7 @@ _PROBE = "raftmft.outbound.sftp.probe"
 _LOGIN = "raftmft.outbound.sftp.login"
 _SERVER_OPTIONS = ("server", "user", "host_key", "key", "passphrase", "password", "ssh_rsa")
 """The options that a connection replaces."""
+_PATH_FACTS = frozenset({"path", "file", "before", "name", "stem", "sent_name", SUBDIRECTORY})
 NO_PIN = "SHA256:" + "A" * 43
 """A fingerprint that matches no key. A test uses it to learn the server's host key, and sends no credentials."""
 
@@ -69,9 +70,10 @@ def remote_path(template: str, facts: Facts) -> bytes:
     Only {{path}}, {{file}} and {{before}} can insert slashes. No fact can lead to a parent directory, to the root or to
     another user's home.
     """
-    names = {name: str(value).replace("/", "_").replace("\\", "_") for name, value in facts.items()}
-    names |= {name: facts[name] for name in ("path", "file", "before", "name", "stem", "sent_name")}
-    names[SUBDIRECTORY] = facts.get(SUBDIRECTORY, "")
+    names = {SUBDIRECTORY: "", **facts}
+    for name in names.keys() - _PATH_FACTS:
+        if name in template:
+            names[name] = str(names[name]).replace("/", "_").replace("\\", "_")
     path = bytes_of(fill(with_file_name(template, facts), names, lambda text: text or "_"))
     steps = [step for step in path.replace(b"\\", b"_").split(b"/") if step]  # On Windows, a backslash is a separator.
     if not steps or {b".", b".."} & set(steps):
@@ -274,9 +276,9 @@ async def _start(endpoint: Endpoint | None) -> children.Child:
     return await children.fork("push", _CONNECTION_PUSHER, [*endpoint.client_modules, delivery], mount=endpoint.root)
 
 
-def _account_and_key(job: ActionJob, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
+def _account_and_key(job: ActionJob, endpoint: Endpoint | None, order: dict[str, Any]) -> tuple[str, str]:
     """Returns the account whose sessions a server may limit, and a hash of all that a login depends on."""
-    login: dict[str, Any] = asdict(endpoint) if endpoint else {one.name: order.get(one.name) for one in fields(Login)}
+    login = dict(order["endpoint"]) if endpoint else {one.name: order.get(one.name) for one in fields(Login)}
     kind = endpoint.kind if endpoint else SFTP
     login["addresses"] = [] if kind in BUCKETS else sorted(login["addresses"])  # they differ in each DNS answer
     if kind == SFTP:
