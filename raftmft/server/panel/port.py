@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import trio
@@ -129,6 +130,11 @@ class AdminPort:
 
 
 async def _amount(call: Call) -> Any:
-    readers = {"size": size_of, "duration": duration_of, "period": period_of, "trash": trash_of}
+    readers: dict[str, Callable[[str], Any]] = {
+        "size": size_of,
+        "duration": duration_of,
+        "period": period_of,
+        "trash": trash_of,
+    }
     with validating():
         return readers[call.query["kind"]](call.query["text"])

@@ -278,7 +278,9 @@ async def _start(endpoint: Endpoint | None) -> children.Child:
 
 def _account_and_key(job: ActionJob, endpoint: Endpoint | None, order: dict[str, Any]) -> tuple[str, str]:
     """Returns the account whose sessions a server may limit, and a hash of all that a login depends on."""
-    login = dict(order["endpoint"]) if endpoint else {one.name: order.get(one.name) for one in fields(Login)}
+    login: dict[str, Any] = (
+        dict(order["endpoint"]) if endpoint else {one.name: order.get(one.name) for one in fields(Login)}
+    )
     kind = endpoint.kind if endpoint else SFTP
     login["addresses"] = [] if kind in BUCKETS else sorted(login["addresses"])  # they differ in each DNS answer
     if kind == SFTP:
