@@ -14,6 +14,8 @@ from raftmft.node.runtime.epoch import MAX_TOGETHER
 from tests.support.node.api_world import Client
 from tests.support.rules.action_node import Node
 
+pytestmark = pytest.mark.slow
+
 RESTORE = "/api/v1/trash/restore"
 
 

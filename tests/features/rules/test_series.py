@@ -11,6 +11,8 @@ from raftmft.features.rules.series import GATHER_S, MAX_FOLLOWERS
 from raftmft.node.host.clock import now_ms
 from tests.support.rules.action_node import RULES, Node
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"{number:02}.csv" for number in range(2 * (1 + MAX_FOLLOWERS))]
 
 

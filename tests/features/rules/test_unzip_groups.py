@@ -13,6 +13,8 @@ from raftmft.node.runtime.epoch import MAX_TOGETHER
 from tests.support.rules.action_node import Node
 from tests.support.rules.archives import Item, archive
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"{number:02}" for number in range(10)]
 PATHS = [f"/ann/{name}" for name in NAMES]
 TEN = archive(*(name.encode() for name in NAMES))

@@ -159,8 +159,8 @@ async def check(members, replicas):
 
 def cases():
     for size, oddity in product(range(1, 8), ["plain", *ODDITIES]):
-        is_long = size == 7 and oddity != "plain"
         for replicas in range(1, size + 1):
+            is_long = oddity != "plain" and (size == 7 or (size == 6 and replicas != 3))
             yield pytest.param(size, replicas, oddity, marks=[pytest.mark.soak] if is_long else [])
 
 
