@@ -13,6 +13,7 @@ from pathlib import Path
 from socketserver import ThreadingTCPServer
 from urllib.parse import urlsplit
 
+from raftmft.features.pulls.claims import split_claim
 from tests.soaks.site.as2_partner import As2Partner
 from tests.soaks.site.ledger import Ledger
 from tests.support.as2.peers import PYAS2LIB, running_peer
@@ -113,6 +114,8 @@ class Servers:
 
     def _receive_at_bank(self, path: str, content: bytes) -> None:
         """The bank collects a batch at its marker, and the marker when the next batch begins."""
+        if path.startswith("out/") and split_claim(path.encode())[1]:  # a pull job is removing the bank's own file
+            return
         self._ledger.arrived("bank", path, content)
         if path.startswith("in/"):
             for file in self.bank.root.glob("in/*.xml" if path.endswith(".done") else "in/*.done"):
