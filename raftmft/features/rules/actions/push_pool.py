@@ -33,7 +33,7 @@ MAX_SESSION_WAIT_S = 30.0
 MAX_AHEAD_S = 60.0
 """A file that was written ahead and is not used in this time may never be, so a logout removes it."""
 AHEAD_PAUSE_S = 5 * 60.0
-"""How long an account gets one file at a time after working ahead was in vain. Its server may not tolerate that."""
+"""How long an account gets one file at a time after working ahead has failed, or was in vain twice."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ class Pusher:
         limit_s = MAX_LOGOUT_S
         if self.ahead:
             limit_s += MAX_CLEANUP_S
-            current().pause_working_ahead(self.account)
+            current().note_unused_files(self.account)
         async with self.child:
             with trio.move_on_after(limit_s, shield=True), suppress(children.ChildFailed):
                 await self.child.send()
@@ -120,6 +120,7 @@ class PushPool:
     running: Counter[str] = field(default_factory=Counter)
     """The number of pushes in progress, by account."""
     _works_ahead_from_s: dict[str, float] = field(default_factory=dict)
+    _unused_files_s: dict[str, float] = field(default_factory=dict)
     _extra_sessions_closed: dict[str, trio.Event] = field(default_factory=dict)
     _idle: dict[Pusher, trio.Event] = field(default_factory=dict)
     """Each event is set when its process is taken."""
@@ -149,6 +150,13 @@ class PushPool:
     def pause_working_ahead(self, account: str) -> None:
         """See AHEAD_PAUSE_S."""
         self._works_ahead_from_s[account] = trio.current_time() + AHEAD_PAUSE_S
+
+    def note_unused_files(self, account: str) -> None:
+        """One such logout may be due to a pause. Another suggests a slow rule, or a server that drops the session."""
+        now_s = trio.current_time()
+        if now_s < self._unused_files_s.get(account, -math.inf) + AHEAD_PAUSE_S:
+            self.pause_working_ahead(account)
+        self._unused_files_s[account] = now_s
 
     def note_extra_sessions(self, account: str, are_open: bool) -> None:
         """Records whether a process has logged in more than once to write ahead."""

@@ -171,6 +171,13 @@ async def test_a_logout_removes_the_files_ahead(sender, each_partner, pool):
     assert each_partner.files() == contents(NAMES[:1])
 
 
+async def test_only_a_second_logout_with_unused_files_pauses_writing_ahead(pool):
+    pool.note_unused_files("bank")
+    assert pool.may_work_ahead("bank")
+    pool.note_unused_files("bank")
+    assert not pool.may_work_ahead("bank")
+
+
 async def test_a_push_that_is_canceled_removes_the_files_ahead(sender, remote):
     await sender.to_sftp(remote)
     await sender.deliver(last=1)
