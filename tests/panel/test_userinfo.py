@@ -27,7 +27,7 @@ def server():
 
 def sign_in(server, userinfo, metadata=None, claim="groups", **id_claims):
     """Returns "NAME as ROLE", or the reason for the refusal."""
-    server.userinfo, server.metadata, server.allowed_claims = userinfo, metadata or {}, {"sub": "1", **id_claims}
+    server.userinfo, server.metadata, server.claims = userinfo, metadata or {}, {"sub": "1", **id_claims}
     provider = accounts.StoredProvider(
         1,
         server.url,

@@ -32,7 +32,7 @@ def configured(server, claim="email"):
 
 
 def claims_of(server, token, userinfo=None, claim="email"):
-    server.allowed_claims = {"sub": "1", **token}
+    server.claims = {"sub": "1", **token}
     server.userinfo = userinfo and (lambda request: request.answer({"sub": "1", **userinfo}))
     provider = configured(server, claim)
     begun = client.begin(provider, server.secret, f"{server.url}/back")

@@ -95,7 +95,7 @@ class _Handler(BaseHTTPRequestHandler):
             "iat": int(time.time()),
             "exp": int(time.time()) + 300,
             "nonce": asked["nonce"],
-            **self.server.allowed_claims,
+            **self.server.claims,
         }
         header = {"alg": "RS256", "kid": self.server.key.kid, **self.server.header}
         header = {name: value for name, value in header.items() if value is not None}
