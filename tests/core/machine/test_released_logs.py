@@ -24,6 +24,10 @@ def logs_of(version):
     return read_logs(FROZEN / f"logs/{version}.msgpack.xz")
 
 
+PARTS = 2
+"""All logs of one release would approach the limit for a single test on a slow machine."""
+
+
 def without_text(encoded):
     """The bytes of a value enter the chain, but only the code of a rejection does."""
     rejection = decode_outcome(encoded).rejection
@@ -54,9 +58,10 @@ def assert_is_raised(machine, log):
     assert machine.digest(), "every table of the newest level can be read"
 
 
+@pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("version", RELEASES)
-def test_each_log_gives_the_releases_results_and_is_then_raised_to_the_newest_level(version):
-    for log in logs_of(version):
+def test_each_log_gives_the_releases_results_and_is_then_raised_to_the_newest_level(version, part):
+    for log in list(logs_of(version))[part::PARTS]:
         machine = share_raises(open_machine(":memory:"))
         assert_same_results(machine, log)
         assert_is_raised(machine, log)
