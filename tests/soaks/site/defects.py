@@ -42,8 +42,8 @@ DEFECTS: dict[str, Defect] = {
     "skipped-push": Defect(
         "delivery",
         "features/rules/actions/push.py",
-        "    link = _Link(job)\n",
-        "    if job.facts['name'] == 'payment-b.xml':\n        return 'stored'\n    link = _Link(job)\n",
+        "    link = _Link(job, ",
+        "    if job.facts['name'] == 'payment-b.xml':\n        return 'stored'\n    link = _Link(job, ",
     ),
     "shared-directory": Defect(
         "confidentiality",
