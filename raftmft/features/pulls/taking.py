@@ -209,7 +209,10 @@ class Taker:
 
     def _may_read_ahead(self, file: RemoteFile, batch_bytes: int) -> bool:
         """The user's limits must admit the file together with those before it."""
-        is_repeatable = bool(file.etag or self._is_repeatable.get(dirname(file.path)))
+        directory = dirname(file.path)
+        # A server that does not let the job remove its files probably does that itself, some time after the download.
+        leaves_removal_to_job = self._settings.after == KEEP or directory in self._removal.directories
+        is_repeatable = bool(file.etag or (leaves_removal_to_job and self._is_repeatable.get(directory)))
         key = file.key(self._settings.connection)
         is_new = key not in self._fetcher.unstored and not self._planner.comparable(key)
         return is_repeatable and is_new and self._planner.admits(file, batch_bytes, self._session())

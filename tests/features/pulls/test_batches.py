@@ -136,6 +136,14 @@ def test_a_server_that_refuses_deletions_is_left_with_one_renamed_file(jobs):
     assert sum(".raftmft-" in name for name in outbox.names()) == 1
 
 
+def test_a_server_that_refuses_deletions_is_read_one_file_at_a_time(jobs):
+    outbox = filled(removals=Removals.REFUSED)
+    with polled(jobs, "unremoved", outbox, after="delete") as job:
+        job.poll()
+        assert job.stored() == NAMES
+    assert outbox.most_handles == 1
+
+
 def test_a_file_that_was_read_ahead_in_vain_is_not_requested_again(jobs):
     """A mailbox may remove it some time after its download, which no test can show."""
     outbox = filled()
