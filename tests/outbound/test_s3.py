@@ -98,6 +98,27 @@ def test_unusable_keys_are_left_out_and_a_listing_without_a_token_is_truncated(
     assert "begin with outbox// " in entries[0].left_out
 
 
+@pytest.mark.parametrize(("range_bytes", "expected_requests"), [(7, 1), (4, 3)])
+def test_only_an_object_of_several_ranges_is_listed_again_after_its_download(
+    remote: Remote, s3_proxy: FaultyProxy, monkeypatch: pytest.MonkeyPatch, range_bytes: int, expected_requests: int
+) -> None:
+    monkeypatch.setattr(objects, "RANGE_BYTES", range_bytes)
+    entry = entry_of(remote)
+    s3_proxy.requests.clear()
+    assert b"".join(remote.read(b"a", entry)) == b"content"
+    assert len(s3_proxy.requests) == expected_requests
+
+
+def test_a_response_without_an_etag_does_not_hide_a_replacement(
+    bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy
+) -> None:
+    entry = entry_of(remote)
+    bucket.put("a", b"CONTENT")
+    s3_proxy.inject(Answer(200, b"CONTENT"), path="outbox/a", times=1)
+    with pytest.raises(Changed):
+        list(remote.read(b"a", entry))
+
+
 def test_a_cut_response_is_requested_again_and_a_wrong_one_is_refused(remote: Remote, s3_proxy: FaultyProxy) -> None:
     entry = entry_of(remote)
     s3_proxy.inject(CUT, path="outbox/a", times=1)

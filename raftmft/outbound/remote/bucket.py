@@ -97,7 +97,8 @@ class BucketRemote:
             if self.stat(path) is None:  # a missing object fails the condition too
                 raise checks.not_found(path_of(key)) from None
             raise
-        found = self.stat(path)
+        # A listing costs more than the download of a small object, which cannot have changed within one response.
+        found = expected if self._objects.was_atomic else self.stat(path)
         self.has_vanished = found is None
         if found is not None:
             checks.require(path_of(key), found, expected)

@@ -75,6 +75,8 @@ class Objects(ABC):
         """Set it to False if the condition of a request could not be checked beforehand."""
         self.was_decoded = False
         """Whether the last `content` was decompressed here, up to a correct checksum."""
+        self.was_atomic = False
+        """Whether the last `content` came in one response, which had the expected ETag."""
         self._endpoint = endpoint
         self._on_passed = on_passed
         self._trust = dialing.Trust(endpoint) if endpoint.uses_tls else None
@@ -179,7 +181,7 @@ class Objects(ABC):
         An object that Google would decompress is fetched as it is stored, and decompressed here.
         """
         position = offset
-        self.was_decoded = False
+        self.was_decoded = self.was_atomic = False
         try:
             for piece in self._ranges(key, etag, size, offset, "identity"):
                 position += len(piece)
@@ -224,6 +226,7 @@ class Objects(ABC):
                     f"the service sent a different range of {_shown(key)} than was requested; check any "
                     "proxy in front of it"
                 )
+            self.was_atomic = bool(etag) and sent_etag == etag and count == total
             yield from (response.body[at : at + PIECE_BYTES] for at in range(0, count, PIECE_BYTES))
             start += count
             length = total
