@@ -27,6 +27,9 @@ DECODE_ERRORS = "replace"
 """For the option `utf8_decode_errors`."""
 MAX_PADDING_BYTES = 11
 """Less than the smallest entry of a listing, so that none is overlooked."""
+USUAL_PACKET_BYTES = 32 << 10
+OPENSSH_PACKET_BYTES = 128 << 10
+"""A download costs CPU time for each packet. Other servers may never have met a client that accepts large ones."""
 _SFTP_VERSION = 3
 _AS_ASCII = bytes(range(128)) + b"?" * 128
 
@@ -93,7 +96,9 @@ def accept_any_prompt(connection: Any) -> None:
 
 async def start_sftp(connection: asyncssh.SSHClientConnection) -> asyncssh.SFTPClient:
     """Like `connection.start_sftp_client`, but after an error the caller must close the connection."""
-    writer, reader, _ = await connection.open_session(subsystem="sftp", encoding=None)
+    is_openssh = connection.get_extra_info("server_version", "").startswith("SSH-2.0-OpenSSH")
+    packet_bytes = OPENSSH_PACKET_BYTES if is_openssh else USUAL_PACKET_BYTES
+    writer, reader, _ = await connection.open_session(subsystem="sftp", encoding=None, max_pktsize=packet_bytes)
     handler = _Handler(asyncio.get_running_loop(), DECODE_ERRORS, reader, writer, _SFTP_VERSION)
     await handler.start()
     connection.create_task(handler.recv_packets(), handler.logger)
