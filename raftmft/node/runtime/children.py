@@ -39,6 +39,12 @@ INHERITED = (
     "LD_LIBRARY_PATH",
 )
 """No other variables are passed on, so that no library finds credentials or a proxy there."""
+REUSE_BUFFERS = {
+    "MALLOC_ARENA_MAX": "1",
+    "MALLOC_MMAP_THRESHOLD_": str(8 << 20),
+    "MALLOC_TRIM_THRESHOLD_": str(32 << 20),
+}
+"""For a child that copies files. glibc would return its buffers to the kernel, and page faults would slow it down."""
 MAX_MESSAGE_BYTES = 64 << 20
 MAX_FORK_MESSAGE_BYTES = 16 << 20
 MAX_EXIT_S = 2.0
@@ -203,7 +209,9 @@ class _ForkServer:
         async with self._lock:
             if self._running is None:
                 started, packets = await _open(
-                    [fork_server.__name__, str(self._max_idle_s)], socket.SOCK_SEQPACKET, {"LANG": "C.UTF-8"}
+                    [fork_server.__name__, str(self._max_idle_s)],
+                    socket.SOCK_SEQPACKET,
+                    {"LANG": "C.UTF-8", **REUSE_BUFFERS},
                 )
                 self._running = started, trio.socket.from_stdlib_socket(packets)
                 trio.lowlevel.spawn_system_task(self._reap, *self._running)

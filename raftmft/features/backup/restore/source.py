@@ -25,6 +25,7 @@ from raftmft.features.backup.agent import Agent, Callbacks
 from raftmft.features.backup.restore import sealed_source
 from raftmft.features.backup.tasks.messages import RESOLVE
 from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.children import REUSE_BUFFERS
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.outbound.dialer import DialRoute
 from raftmft.store.disk import SegmentStore
@@ -40,8 +41,6 @@ READ_LIMIT_S = 25.0
 """Below the time that a worker waits for a chunk, so that the cause is logged."""
 LOOK_UP_LIMIT_S = 3.0
 RESTART_S = 2.0
-ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(8 << 20), "MALLOC_TRIM_THRESHOLD_": str(32 << 20)}
-"""Makes glibc reuse the buffers of the copy. Otherwise it returns them to the kernel, and page faults slow it down."""
 SEGMENT_BYTES = 64 << 20
 """The node can read the copied chunks only once their segment is finished, so these segments are small."""
 
@@ -188,7 +187,7 @@ class BackupSource:
 
     def _open(self, restore: Restore, access: TargetAccess, vault: Vault) -> AbstractAsyncContextManager[Agent]:
         if restore.target:
-            return access.open_location(*access.unseal(access.require(restore.target)), variables=ALLOCATOR)
+            return access.open_location(*access.unseal(access.require(restore.target)), variables=REUSE_BUFFERS)
         try:
             location, keys = sealed_source.decode(vault.open(sealed_source.NAME, restore.sealed))
         except SealBroken:
@@ -204,7 +203,7 @@ class BackupSource:
             return await access.route(host, port, is_checked=False)
 
         callbacks = {RESOLVE: resolve, **access.credential_answers(is_checked=False)}
-        return access.open_location(location, keys, callbacks=callbacks, variables=ALLOCATOR)
+        return access.open_location(location, keys, callbacks=callbacks, variables=REUSE_BUFFERS)
 
     async def _try_to_connect(self) -> None:
         with suppress(RaftmftError):  # Whatever needs the backup tries again, and reports the error.
