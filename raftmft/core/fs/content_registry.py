@@ -245,7 +245,7 @@ def _walk(db: sqlite3.Connection, after: int, limit: int) -> list[Positioned]:
         " UNION ALL ".join(_selects(KINDS, tables, "{position}", condition))
         for condition in ("{position} > +?1", "{position} = ?1")
     )
-    rows = db.execute(f"{above} ORDER BY 1 LIMIT ?2", (after, limit)).fetchall()
+    rows = db.execute(f"{above} ORDER BY 1 LIMIT +?2", (after, limit)).fetchall()
     if len(rows) == limit:
         rows += db.execute(f"SELECT DISTINCT * FROM ({at})", rows[-1][:1])
     return [(position, Manifest(size, depth, ids)) for position, size, depth, ids in sorted(set(rows))]

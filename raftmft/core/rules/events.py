@@ -173,7 +173,7 @@ class Events:
         return [
             number
             for (number,) in self._state.db.execute(
-                f"{select} due_ms <= ?3 UNION ALL {select} {late} LIMIT ?4", (member, rule, now_ms, limit, destination)
+                f"{select} due_ms <= ?3 UNION ALL {select} {late} LIMIT +?4", (member, rule, now_ms, limit, destination)
             )
         ]
 
