@@ -78,7 +78,8 @@ def bytes_of(text: str) -> bytes:
             return chr(int(escape[2:], 16))
         raise ValueError(f"{text!r} has a backslash that escapes nothing")
 
-    return _ESCAPED.sub(one, text).encode("utf-8", "surrogateescape")
+    unescaped = _ESCAPED.sub(one, text) if "\\" in text else text
+    return unescaped.encode("utf-8", "surrogateescape")
 
 
 def path_text(path: Path) -> str:

@@ -17,7 +17,7 @@ from typing import Any
 MAX_ROWS = 8192
 """The size of each dictionary. A full one is emptied."""
 MAX_LARGE_ROWS = 256
-"""Replaces MAX_ROWS for events and the definitions of rules."""
+"""Replaces MAX_ROWS for events, the definitions of rules and the results of queries."""
 USUALLY_EMPTY = (
     "ages",
     "downloads",
@@ -42,8 +42,22 @@ USUALLY_EMPTY = (
     "totp",
     "batches",
     "event_files",
+    "as2_contents",
 )
 """The tables for which `may_have_rows` can be False."""
+RARELY_CHANGED: dict[str, tuple[str, ...]] = {
+    "connections": (),
+    "destinations": (),
+    "folders": (),
+    "members": ("acked_below",),
+    "memberships": (),
+    "policies": (),
+    "retention": (),
+    "settings": (),
+    "users": ("files", "file_bytes", "partial_bytes"),
+}
+"""The tables that `select` can read, each with the columns that it must not use, because they change with most entries.
+"""
 
 _TRIGGERS = [
     # (table, event, condition, call)
@@ -108,6 +122,17 @@ class RowCache:
         """The Event (rules/event.py) with an ID."""
         self.specs: dict[int, dict[str, Any]] = {}
         """The definition of a rule at a version."""
+        self.results: dict[str, dict[tuple[Any, ...], tuple[Any, ...]]] = {}
+        """For each table, the rows that `select` has returned for a query and its values."""
+
+    def select(self, table: str, query: str, *values: Any) -> tuple[Any, ...]:
+        """Returns the rows of a query that depends only on one of the tables in RARELY_CHANGED."""
+        results = self.results.get(table, {})
+        key = (query, *values)
+        if (rows := results.get(key)) is None:
+            rows = tuple(self._db.execute(query, values))
+            self.keep(results, key, rows, MAX_LARGE_ROWS)
+        return rows
 
     def keep[K, V](self, rows: dict[K, V], key: K, row: V, limit: int | None = None) -> None:
         """Adds a row that was just read to one of the dictionaries."""
@@ -125,17 +150,29 @@ class RowCache:
         db.create_function("forget_policy", 1, self._forget_policy)
         db.create_function("forget_event", 1, self._forget_event)
         db.create_function("forget_specs", 0, self.specs.clear)
+        db.create_function("forget_results", 1, self._forget_results)
         db.create_function("recount", 2, self.may_have_rows.recount)
         for (name,) in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
             db.execute(f"DROP TRIGGER temp.{name}")
-        tables = frozenset(name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"))
-        for number, (table, event, condition, call) in enumerate(_TRIGGERS):
+        tables = self.activate_for_snapshot()
+        triggers = _TRIGGERS + [
+            (table, change, "1", f"forget_results('{table}')")
+            for table in self.results
+            for change in ("INSERT", "DELETE", self._update_of(table))
+        ]
+        for number, (table, event, condition, call) in enumerate(triggers):
             if table in tables:
                 db.execute(
                     f"CREATE TEMP TRIGGER cache_{number} AFTER {event} ON main.{table} WHEN {condition} "
                     f"BEGIN SELECT {call}; END"
                 )
+
+    def activate_for_snapshot(self) -> frozenset[str]:
+        """Starts caching without triggers, for a connection that stays in one read transaction. Returns its tables."""
+        tables = frozenset(name for (name,) in self._db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"))
+        self.results = {table: {} for table in RARELY_CHANGED if table in tables}
         self.activate_for(tables)
+        return tables
 
     def activate_for(self, tables: frozenset[str]) -> None:
         """Starts caching, without creating triggers. `tables` are those that the connection can read."""
@@ -146,6 +183,7 @@ class RowCache:
         """Stops caching until the next `activate`. Call it before the layout of the database changes."""
         self.is_active = False
         self.may_have_rows.watched = frozenset()
+        self.results = {}
         self.forget()
 
     def forget(self) -> None:
@@ -157,6 +195,15 @@ class RowCache:
         self.events.clear()
         self.specs.clear()
         self._forget_directories()
+        for results in self.results.values():
+            results.clear()
+
+    def _update_of(self, table: str) -> str:
+        columns = [name for (name,) in self._db.execute("SELECT name FROM pragma_table_info(?)", (table,))]
+        return "UPDATE OF " + ", ".join(f'"{name}"' for name in columns if name not in RARELY_CHANGED[table])
+
+    def _forget_results(self, table: str) -> None:
+        self.results.get(table, {}).clear()
 
     def _forget_principal(self, session: int) -> None:
         self.principals.pop(session, None)

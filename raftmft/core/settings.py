@@ -24,8 +24,8 @@ class ClusterSettings:
 
     def get[T: (str, int, bytes)](self, key: str, default: T) -> T:
         """Returns the value of a setting, which has the same type as `default`, or `default` if it is not set."""
-        row = self._state.db.execute("SELECT value FROM settings WHERE key = ?", (key,)).fetchone()
-        return default if row is None else row[0]
+        rows = self._state.cache.select("settings", "SELECT value FROM settings WHERE key = ?", key)
+        return rows[0][0] if rows else default
 
     @property
     def is_bootstrapped(self) -> bool:

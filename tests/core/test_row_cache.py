@@ -20,10 +20,12 @@ from raftmft.core.levels import CURRENT
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.outcome import Code
+from raftmft.core.recalls.commands import FileRecall
 from raftmft.core.row_cache import RowCache
 from raftmft.core.rules.events import page_of
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.state import Refuse, State
+from raftmft.node.config.view import open_view
 from tests.support.core.machine_world import MEMBERS, World, content, open_machine, path
 from tests.support.core.random_commands import WEIGHTED, Author
 from tests.support.database_images import copy_state
@@ -58,6 +60,9 @@ def assert_is_current(machine: Machine) -> None:
     assert cache.events.items() <= {event.id: event for event in page_of(db, limit=-1)}.items()
     for version, spec in cache.specs.items():
         assert spec == json.loads(db.execute("SELECT spec FROM rule_specs WHERE version = ?", (version,)).fetchone()[0])
+    for results in cache.results.values():
+        for (query, *values), rows in results.items():
+            assert rows == tuple(db.execute(query, values)), query
     for table, may_have_rows in cache.may_have_rows.items():
         assert may_have_rows == bool(db.execute(f"SELECT count(*) FROM {table}").fetchone()[0]), table
 
@@ -82,6 +87,9 @@ def fill(machine: Machine) -> None:
         machine.namespace.place(View(0, 0), parent, name)
     for event in machine.events.page():
         machine.rules.spec_of(machine.events.get(event.id).version)
+    for table, busy_columns in row_cache.RARELY_CHANGED.items():
+        columns = {name for (name,) in machine._db.execute("SELECT name FROM pragma_table_info(?)", (table,))}
+        machine._state.cache.select(table, f"SELECT {', '.join(sorted(columns - set(busy_columns)))} FROM {table}")
     for table in row_cache.USUALLY_EMPTY:
         assert machine._state.cache.may_have_rows[table] in (False, True)
 
@@ -185,7 +193,7 @@ def test_the_cache_is_bounded(ready: Any, monkeypatch: pytest.MonkeyPatch) -> No
     ("has_trash", "expected"),
     [
         (False, {"PutFile": 11, "SetStat": 9, "OpenRead": 8, "ReadReport": 8, "Rename": 13, "Remove": 15}),
-        (True, {"PutFile": 12, "SetStat": 13, "OpenRead": 8, "ReadReport": 8, "Rename": 21, "Remove": 28}),
+        (True, {"PutFile": 12, "SetStat": 13, "OpenRead": 8, "ReadReport": 8, "Rename": 21, "Remove": 25}),
     ],
 )
 def test_a_small_file_takes_few_statements_and_compiles_none_again(
@@ -212,7 +220,7 @@ def test_a_small_file_takes_few_statements_and_compiles_none_again(
 
     world.machine._db.set_trace_callback(statements.append)
     world.machine._db.set_authorizer(authorize)
-    for name in ("d/first", "d/second"):
+    for name in ("d/first", "d/second", "d/third"):  # the cache can postpone a first use to the second round
         compiled.clear()
         target = world.machine.inline_uploads.prepare(session, path(name), truncate=True, mode=None).target
         apply(c.PutFile(session, target, content(10), bytes(10), "digest", c.Attrs()))
@@ -223,3 +231,36 @@ def test_a_small_file_takes_few_statements_and_compiles_none_again(
         apply(c.Remove(session, path("d/renamed")))
     assert not compiled
     assert counts == expected
+
+
+def test_the_query_for_due_events_is_not_compiled_again_for_another_limit(ready: Any) -> None:
+    world, _ = ready
+    compiled: list[int] = []
+    world.machine._db.set_authorizer(lambda action, *_: compiled.append(action) or sqlite3.SQLITE_OK)
+    world.machine.events.due("id-n1", "r", world.now_ms, 1, "")
+    compiled.clear()
+    world.machine.events.due("id-n1", "r", world.now_ms, 2, "")
+    assert not compiled
+
+
+def test_a_recall_takes_few_statements(ready: Any) -> None:
+    world, session = ready
+    statements: list[str] = []
+    for name in ("d/first", "d/second"):
+        inode = world.put(session, name)["file"]
+        ((version,),) = world.machine._db.execute("SELECT version FROM inodes WHERE id = ?", (inode,))
+        statements.clear()
+        world.machine._db.set_trace_callback(statements.append)
+        world.ok(FileRecall(f"/ann/{name}", inode, version, "", 0, False, "a mistake", "root"))
+        world.machine._db.set_trace_callback(None)
+    assert len(set(statements)) == 39
+
+
+def test_a_view_reads_a_rarely_changed_row_once(ready: Any) -> None:
+    world, _ = ready
+    statements: list[str] = []
+    with open_view(world.file) as view:
+        view.fs.browser.locate("/ann/d")
+        view.db.set_trace_callback(statements.append)
+        view.fs.browser.locate("/ann/d")
+    assert not statements

@@ -333,6 +333,8 @@ class MessageStore:
 
     def recall(self, content: Manifest, digest: str) -> None:
         """Withholds the bodies of the latest messages that have carried a recalled file."""
+        if not self._state.cache.may_have_rows["as2_contents"]:
+            return
         for mark in (_mark(content, digest), _mark(content, "")):
             self._rows(
                 "UPDATE as2_contents SET withheld = ? WHERE version IN (SELECT version FROM as2_contents "

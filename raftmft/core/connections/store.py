@@ -72,7 +72,9 @@ class ConnectionStore:
 
     def get(self, name: str) -> StoredConnection | None:
         """Returns a connection, or None if it does not exist."""
-        rows = self.rows("SELECT * FROM connections WHERE name = ?", name)
+        if self._settings.level < PULL_JOBS:
+            return None
+        rows = self._state.cache.select("connections", "SELECT * FROM connections WHERE name = ?", name)
         return _connection(*rows[0]) if rows else None
 
     def last_use(self, name: str) -> Use | None:

@@ -177,7 +177,7 @@ class Admission:
 
     def quota(self, tree: int) -> Quota:
         """Returns the limits and usage of a home or folder."""
-        (user,) = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (tree,)).fetchone() or ("",)
+        ((user,),) = self._state.cache.select("users", "SELECT name FROM users WHERE uid = ?", tree) or [("",)]
         return self._namespace.quota(Principal(0, "", "", max(tree, 0), user, read_only=0, enabled=1), tree)
 
     def store(

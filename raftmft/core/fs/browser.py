@@ -24,6 +24,7 @@ from raftmft.core.names import bytes_of, path_text
 from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
+from raftmft.core.trees import name_and_root
 from raftmft.immutable import immutable
 
 MAX_SORTED = 100_000
@@ -309,19 +310,14 @@ class FileBrowser:
         if tree.startswith(":"):
             rows = self._namespace.profiles.catalog.rows("SELECT id, id FROM folders WHERE name = ?", tree[1:])
             return _plain_view(*rows[0]) if rows else Rejection(Code.NOT_FOUND, missing(FOLDER, tree[1:]))
-        row = self._state.db.execute("SELECT uid, home FROM users WHERE name = ?", (tree,)).fetchone()
-        return _plain_view(*row) if row else Rejection(Code.NO_USER, "there is no such user")
+        homes = self._state.cache.select("users", "SELECT uid, home FROM users WHERE name = ?", tree)
+        return _plain_view(*homes[0]) if homes else Rejection(Code.NO_USER, "there is no such user")
 
     def _named(self, parent: int, name: bytes) -> tuple[str, str]:
         """Returns the name of the tree that contains a directory entry, and the entry's path in that tree."""
         tree = self._namespace.tree_of(parent)
-        called, root = self._state.db.execute(
-            "SELECT name, home FROM users WHERE uid = ?"
-            if tree > 0
-            else "SELECT ':' || name, id FROM folders WHERE id = ?",
-            (tree,),
-        ).fetchone()
-        return called, self._namespace.place(View(tree, root), parent, name).text
+        called, root = name_and_root(self._state, tree)
+        return called if tree > 0 else f":{called}", self._namespace.place(View(tree, root), parent, name).text
 
     def _partial(self, view: View, path: tuple[bytes, ...]) -> tuple[int, int, bytes]:
         row: tuple[int, int, bytes] = self._state.db.execute(

@@ -185,7 +185,8 @@ class FreshUploads:
 
     def forget(self, file: int) -> None:
         """Ends the period in which the file is fresh."""
-        self._state.db.execute("DELETE FROM fresh WHERE file = ?", (file,))
+        if self._state.cache.may_have_rows["fresh"]:
+            self._state.db.execute("DELETE FROM fresh WHERE file = ?", (file,))
 
     def sweep(self) -> bool:
         """Deletes expired rows. Returns True if there may be more."""

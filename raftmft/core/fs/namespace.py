@@ -38,6 +38,7 @@ from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.retention.enforcement.minimum_periods import NO_MINIMUM, MinimumPeriod
 from raftmft.core.retention.enforcement.removed_trees import RemovedTrees
 from raftmft.core.state import Refuse, State
+from raftmft.core.trees import location_of
 
 DIRECTORY = 0
 FILE = 1
@@ -519,7 +520,7 @@ class Namespace:
         view = self.view(user)
         names = [name]
         while directory != view.home and directory > 0:
-            row = self._location(directory)
+            row = location_of(self._state, directory)
             if row is None or len(names) > MAX_TEXT_LEVELS:
                 is_home = row is None or self.tree_of(directory) == view.uid
                 names.append(b"...")
@@ -538,19 +539,6 @@ class Namespace:
             rights,
             view.uid if directory == view.home else directory,
         )
-
-    def _location(self, inode: int) -> tuple[int, bytes] | None:
-        """Returns (parent, name) of a directory, or None if it is a root or does not exist."""
-        cache = self._state.cache
-        if inode in cache.locations:
-            return cache.locations[inode]
-        row = self._state.db.execute("SELECT parent, name, kind FROM dentries WHERE inode = ?", (inode,)).fetchone()
-        if row is None:
-            return None
-        location = row[0], row[1]
-        if row[2] == DIRECTORY:
-            cache.keep(cache.locations, inode, location)
-        return location
 
     def tree_of(self, inode: int) -> int:
         """Returns the home or folder that contains the inode."""

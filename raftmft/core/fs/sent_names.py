@@ -17,6 +17,7 @@ from raftmft.core.command import RELEASE_0_4
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
+from raftmft.core.trees import root_of
 
 MAX_SENT_NAMES = 8
 KEEP_MS = 86_400_000
@@ -93,12 +94,8 @@ class SentNames:
             return None
         db = self._state.db
         tree = location.split("/")[1]
-        row = db.execute(
-            "SELECT id FROM folders WHERE name = ?"
-            if tree.startswith(":")
-            else "SELECT home FROM users WHERE name = ?",
-            (tree.removeprefix(":"),),
-        ).fetchone()
+        root = root_of(self._state, tree.removeprefix(":"), is_folder=tree.startswith(":"))
+        row = (root,) if root else None
         for name in names[:-1]:
             row = row and db.execute(f"SELECT inode FROM dentries WHERE {_AT}", (row[0], name)).fetchone()
         return (row[0], names[-1]) if row else None

@@ -258,6 +258,8 @@ class PendingFiles:
         return str(rows[0][0]) if rows else ""
 
     def _one(self, where: str, *values: Any) -> PendingFile | None:
+        if not self._state.cache.may_have_rows["held"]:
+            return None
         return next((PendingFile(*row) for row in self._rows(f"{_SELECT} WHERE {where} LIMIT 1", *values)), None)
 
     def _rows(self, query: str, *values: Any) -> list[Any]:

@@ -125,13 +125,13 @@ class Members:
 
     def list(self) -> MemberRows:
         """Returns all members, ordered by id."""
-        rows = self._state.db.execute(f"{self._select()} ORDER BY id")
+        rows = self._state.cache.select("members", f"{self._select()} ORDER BY id")
         return [MemberRow(*row) for row in rows]
 
     def get(self, member: str) -> MemberRow | None:
         """Returns the member with this id, or None."""
-        row = self._state.db.execute(f"{self._select()} WHERE id = ?", (member,)).fetchone()
-        return None if row is None else MemberRow(*row)
+        rows = self._state.cache.select("members", f"{self._select()} WHERE id = ?", member)
+        return MemberRow(*rows[0]) if rows else None
 
     def names(self) -> dict[str, str]:
         """Returns the name of each member, by its id."""

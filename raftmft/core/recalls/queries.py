@@ -201,6 +201,8 @@ class RecallQueries:
 
     def lists(self, version: int) -> list[ListedEvent]:
         """Returns the unfinished batches and other events that have this version among their files."""
+        if not self._state.cache.may_have_rows["event_files"]:
+            return []
         return [
             ListedEvent(*row)
             for row in self._rows(

@@ -76,7 +76,9 @@ def open_view(path: str) -> Iterator[ConfigView]:
     """Opens the state database at `path` in a read transaction."""
     with closing(database.open_reader(path)) as db:
         db.execute("BEGIN")
-        yield ConfigView(db)
+        view = ConfigView(db)
+        view.context.state.cache.activate_for_snapshot()
+        yield view
 
 
 def interrupt_on_cancel(db: sqlite3.Connection) -> None:

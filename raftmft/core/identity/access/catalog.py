@@ -152,7 +152,9 @@ class Catalog:
 
     def groups_of(self, user: str) -> list[str]:
         """Returns the sorted names of the user's groups."""
-        return [name for (name,) in self.rows("SELECT of_group FROM memberships WHERE user = ? ORDER BY 1", user)]
+        query = "SELECT of_group FROM memberships WHERE user = ? ORDER BY 1"
+        rows = self._state.cache.select("memberships", query, user) if self.level >= SHARING else ()
+        return [name for (name,) in rows]
 
     def members(self, group: str) -> list[str]:
         """Returns the sorted names of the users in a group."""

@@ -34,6 +34,7 @@ from raftmft.core.retention.enforcement.minimum_periods import AFTER_POLICY_CHAN
 from raftmft.core.retention.enforcement.policies import GRACE_MS, RESTORABLE_MS, Policies, TreePolicy
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.core.state import Refuse, State
+from raftmft.core.trees import location_of
 from raftmft.text.display import clipped
 
 HELD = "it is under a legal hold, and stays as it is"
@@ -195,7 +196,8 @@ class RetentionGate:
         db.execute(
             "UPDATE kept SET file = 0, path = ?, gone_ms = ? WHERE file = +? AND file > 0", (path, gone_ms, file)
         )
-        db.execute("DELETE FROM ages WHERE file = ?", (file,))
+        if self._state.cache.may_have_rows["ages"]:
+            db.execute("DELETE FROM ages WHERE file = ?", (file,))
         if copies >= BURST_COPIES:
             self._limit_copies(policy, path, now_ms)
 
@@ -212,9 +214,10 @@ class RetentionGate:
             self._state.index,
             file,
         )
-        if not self._rows(*just_kept):
+        if not (kept := self._rows(*just_kept)):
             self._keep(policy, [(file, path)], now)
-        self.minimum_periods.begin([version for (version,) in self._rows(*just_kept)], minimum)
+            kept = self._rows(*just_kept)
+        self.minimum_periods.begin([version for (version,) in kept], minimum)
 
     def protect_content(
         self,
@@ -346,10 +349,8 @@ class RetentionGate:
         """
         names = []
         size = 0
-        while size <= MAX_PATH_BYTES and (
-            rows := self._rows("SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name LIMIT 1", inode)
-        ):
-            inode, name = rows[0]
+        while size <= MAX_PATH_BYTES and (location := location_of(self._state, inode)):
+            inode, name = location
             names.append(name)
             size += len(name) + 1
         return tuple(reversed(names))

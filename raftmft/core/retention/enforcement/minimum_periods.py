@@ -14,6 +14,9 @@ from typing import NamedTuple
 
 from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policies
 
+_PROTECT = "INSERT OR REPLACE INTO protected_trash SELECT version, tree, ?, gone_ms FROM kept WHERE version = ?"
+_PROTECT_WITH_REASON = _PROTECT.replace("gone_ms", "gone_ms, ?")
+
 
 class Reason(StrEnum):
     """Why an entry has a minimum period. The values are stored from feature level 16."""
@@ -66,18 +69,14 @@ class MinimumPeriods:
         now_ms = self._policies.clock_ms()
         for version in versions:
             self._rows(
-                "UPDATE kept SET file = 0, gone_ms = max(gone_ms, ?) WHERE version = ?",
+                "UPDATE kept SET file = 0, gone_ms = max(gone_ms, ?1) WHERE version = ?2 AND (file OR gone_ms < ?1)",
                 now_ms + minimum.period_ms,
                 version,
             )
-            self._rows(
-                "INSERT OR REPLACE INTO protected_trash (version, tree, deleted_ms, until_ms) "
-                "SELECT version, tree, ?, gone_ms FROM kept WHERE version = ?",
-                now_ms,
-                version,
-            )
             if self._policies.is_level_16:
-                self._rows("UPDATE protected_trash SET reason = ? WHERE version = ?", minimum.reason.value, version)
+                self._rows(_PROTECT_WITH_REASON, now_ms, minimum.reason.value, version)
+            else:
+                self._rows(_PROTECT, now_ms, version)
 
     def end_due(self, tree: int, now_ms: int, most: int) -> None:
         """Turns up to `most` entries whose period has ended into ordinary trash."""

@@ -208,7 +208,9 @@ class Policies:
 
     def get(self, tree: int) -> TreePolicy | None:
         """Returns the policy of a home or folder, or None."""
-        rows = self.rows("SELECT * FROM policies WHERE tree = ?", tree)
+        if self._settings.level < AUTOMATION:
+            return None
+        rows = self._state.cache.select("policies", "SELECT * FROM policies WHERE tree = ?", tree)
         return TreePolicy(*rows[0]) if rows else None
 
     def over(self, inode: int) -> TreePolicy | None:
@@ -307,7 +309,7 @@ class Policies:
 
     def clock_ms(self) -> int:
         """Advances the retention clock to the entry that is being applied, and returns its time."""
-        ((clock, before),) = self.rows("SELECT clock_ms, stamp_ms FROM retention")
+        ((clock, before),) = self._state.cache.select("retention", "SELECT clock_ms, stamp_ms FROM retention")
         gap = self._state.stamp_ms - before
         if not -MAX_GAP_MS <= gap <= 0:  # a small step back is ignored, because jitter would otherwise accumulate
             clock += max(0, min(gap, MAX_GAP_MS))

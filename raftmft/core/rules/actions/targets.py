@@ -14,6 +14,7 @@ from raftmft.core.names import MAX_NAME_BYTES, bytes_of, check_path, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.minimum_periods import MinimumPeriod
 from raftmft.core.state import Refuse, State
+from raftmft.core.trees import name_and_root, root_of
 from raftmft.text.display import clipped
 
 WAIT, FAIL, OVERWRITE, NUMBER = EXISTS = ("wait", "fail", "overwrite", "number")
@@ -47,10 +48,7 @@ class Targets:
             raise Refuse(Code.INVALID, f"no file can be called {clipped(target)}") from None
         if kind == USER and path[:1] == STORAGE:
             self._namespace.profiles.check_not_private(f"/{called}{path_text(STORAGE)}")
-        (parent,) = self._state.db.execute(
-            "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?",
-            (called,),
-        ).fetchone()
+        parent = root_of(self._state, called, is_folder=kind == FOLDER)
         for name in path[:-1]:
             inode, found = self._namespace.lookup(parent, name) or (0, None)
             if found is None:
@@ -110,10 +108,7 @@ class Targets:
 
     def _tree(self, inode: int) -> tuple[str, str, View]:
         tree = self._namespace.tree_of(inode)
-        called, root = self._state.db.execute(
-            "SELECT name, home FROM users WHERE uid = ?" if tree > 0 else "SELECT name, id FROM folders WHERE id = ?",
-            (tree,),
-        ).fetchone()
+        called, root = name_and_root(self._state, tree)
         return USER if tree > 0 else FOLDER, called, View(tree, root)
 
     def _is_free(self, parent: int, name: bytes) -> bool:

@@ -61,7 +61,8 @@ class DestinationStore:
 
     def get(self, name: str) -> Destination:
         """Returns the state of a destination. One without a row is healthy."""
-        rows = self.rows("SELECT * FROM destinations WHERE name = ?", name) if name else []
+        query = "SELECT * FROM destinations WHERE name = ?"
+        rows = self._state.cache.select("destinations", query, name) if name and self.exist else ()
         return Destination(*rows[0]) if rows else Destination(name)
 
     def of_connection(self, name: str) -> Destination:
@@ -147,7 +148,9 @@ class DestinationStore:
 
     def queues(self, member: str, rule: str) -> Iterator[str]:
         """Yields the destinations for which a member may have events of a rule."""
-        yield (name := "")
+        name = ""
+        if not self.exist or self.rows(f"SELECT 1 FROM {QUEUE} AND destination = '' LIMIT 1", member, rule):
+            yield name
         while rows := self.rows(
             f"SELECT destination FROM {QUEUE} AND destination > ?3 ORDER BY destination LIMIT 1", member, rule, name
         ):
@@ -160,15 +163,10 @@ class DestinationStore:
         )
 
     def _field(self, name: str, field: str) -> Any:
-        rows = (
-            self.rows(
-                "SELECT json_extract(spec, ?) FROM connections WHERE name = ?",
-                f"$.{field}",
-                name.removeprefix(CONNECTION),
-            )
-            if name.startswith(CONNECTION)
-            else []
-        )
+        if not (name.startswith(CONNECTION) and self.exist):
+            return None
+        query = "SELECT json_extract(spec, ?) FROM connections WHERE name = ?"
+        rows = self._state.cache.select("connections", query, f"$.{field}", name.removeprefix(CONNECTION))
         return rows[0][0] if rows else None
 
     # --- apply ---------------------------------------------------------------------------------------------------
