@@ -6,7 +6,8 @@ the file, its snapshots or its digest. A rollback fires no triggers, so `State.r
 
 Nothing is cached until `activate` has created the triggers. That happens only on the writing connection, because no
 trigger would report the changes of one connection to another. An inactive cache misses every time, so the cache never
-affects a result. A reader may use `activate_for` instead, and must then call `forget` whenever the state has changed.
+affects a result. A reader that stays in one transaction may use `activate_for_snapshot` instead. Any other may use
+`activate_for`, which does not cover `select`, and must then call `forget` whenever the state has changed.
 """
 
 from __future__ import annotations

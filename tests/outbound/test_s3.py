@@ -109,12 +109,14 @@ def test_only_an_object_of_several_ranges_is_listed_again_after_its_download(
     assert len(s3_proxy.requests) == expected_requests
 
 
-def test_a_response_without_an_etag_does_not_hide_a_replacement(
-    bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy
+@pytest.mark.parametrize(("content", "has_old_etag"), [(b"CONTENT", False), (b"content and more", True)])
+def test_a_missing_or_constant_etag_does_not_hide_a_change(
+    bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy, content: bytes, has_old_etag: bool
 ) -> None:
     entry = entry_of(remote)
-    bucket.put("a", b"CONTENT")
-    s3_proxy.inject(Answer(200, b"CONTENT"), path="outbox/a", times=1)
+    bucket.put("a", content)
+    headers = {"ETag": f'"{entry.etag}"'} if has_old_etag else {}
+    s3_proxy.inject(Answer(200, content, headers), path="outbox/a", times=1)
     with pytest.raises(Changed):
         list(remote.read(b"a", entry))
 

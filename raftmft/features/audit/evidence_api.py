@@ -184,6 +184,7 @@ class EvidenceApi:
         def scan(audit: AuditLog) -> dict[str, dict[str, Any]]:
             with open_view(self._machine.path) as view:
                 view.db.rollback()  # a transaction for the whole scan would delay checkpoints
+                view.context.state.cache.deactivate()
                 return who_did(audit, AuditQuery(kind="open", **call.query), view.account_names)
 
         reads = await self._reader.scan(scan)

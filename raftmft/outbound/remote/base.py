@@ -142,7 +142,7 @@ class Remote(Protocol):
 
     @property
     def has_vanished(self) -> bool:
-        """Whether the file that was last read to its end was gone afterwards."""
+        """Whether the file that was last read to its end was seen to be gone afterwards."""
 
     @property
     def was_decoded(self) -> bool:

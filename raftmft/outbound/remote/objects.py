@@ -76,7 +76,7 @@ class Objects(ABC):
         self.was_decoded = False
         """Whether the last `content` was decompressed here, up to a correct checksum."""
         self.was_atomic = False
-        """Whether the last `content` came in one response, which had the expected ETag."""
+        """Whether the last `content` came in one response, which had the expected ETag and size."""
         self._endpoint = endpoint
         self._on_passed = on_passed
         self._trust = dialing.Trust(endpoint) if endpoint.uses_tls else None
@@ -226,7 +226,7 @@ class Objects(ABC):
                     f"the service sent a different range of {_shown(key)} than was requested; check any "
                     "proxy in front of it"
                 )
-            self.was_atomic = bool(etag) and sent_etag == etag and count == total
+            self.was_atomic = bool(etag) and sent_etag == etag and count == total == size
             yield from (response.body[at : at + PIECE_BYTES] for at in range(0, count, PIECE_BYTES))
             start += count
             length = total

@@ -309,6 +309,7 @@ class Policies:
 
     def clock_ms(self) -> int:
         """Advances the retention clock to the entry that is being applied, and returns its time."""
+        assert self._settings.level >= AUTOMATION, "the retention clock does not exist yet"
         ((clock, before),) = self._state.cache.select("retention", "SELECT clock_ms, stamp_ms FROM retention")
         gap = self._state.stamp_ms - before
         if not -MAX_GAP_MS <= gap <= 0:  # a small step back is ignored, because jitter would otherwise accumulate
