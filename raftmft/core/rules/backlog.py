@@ -134,8 +134,9 @@ class Backlog:
 
     def full(self, limit: int) -> list[str]:
         """Returns the rules whose queues have reached the limit."""
-        query = "SELECT name FROM rules WHERE waiting + failed >= ? ORDER BY name"
-        return [name for (name,) in self._state.db.execute(query, (limit,))] if self._rules.exist else []
+        query = "SELECT 1 FROM rules WHERE name = ? AND waiting + failed >= ?"
+        with_events = sorted(by_rule(self.groups()))
+        return [name for name in with_events if self._state.db.execute(query, (name, limit)).fetchone()]
 
     def lost(self, since_ms: int) -> dict[str, int]:
         """Returns, for each rule whose queue was full since this time, how many events it has ever lost that way."""
