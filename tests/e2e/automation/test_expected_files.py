@@ -75,7 +75,8 @@ def test_a_miss_fires_once_across_a_failover_and_a_late_upload_resolves_it(clust
         assert mailbox.next_to(address).subject == "Expected file orders-*.csv from demo has not arrived"
 
     cluster.sftp(survivor, f"put {__file__} orders-1.csv.part\nrename orders-1.csv.part orders-1.csv\n")
-    assert [miss["state"] for miss in ask("expect", "misses")] == ["resolved"]
+    # The file is provisional until the logout, which the node commits after the client has exited.
+    wait_for("the late arrival", lambda: [miss["state"] for miss in ask("expect", "misses")] == ["resolved"])
     assert [event["facts"]["event"] for event in ask("event", "list", "--rule", "alert")] == [
         "file-late",
         "file-missed",
