@@ -57,7 +57,6 @@ MAX_WAITS = 2
 MAX_EXTRA_LISTINGS = 2
 """Limits the listings that only check whether files have left the server."""
 MAX_LISTINGS = 20
-_BEFORE_SESSION = (ConnectionStep.CONNECT, ConnectionStep.HANDSHAKE, ConnectionStep.LOGIN)
 RECONNECT_PAUSES_S = (0.5, 2.0, 10.0)
 """The pauses before an interrupted step is repeated. A transfer that has advanced begins with the first one again."""
 MIN_ADVANCE_BYTES = 8 << 20
@@ -275,9 +274,7 @@ class Attempt:
                 self._leave_unsettled(decision.file)
             else:
                 self._count(decision)
-        # A server that has none of the files of earlier runs may remove each some time after its download.
-        may_be_mailbox = self._settings.after == KEEP and self._job.taken_files > 0 and not done
-        self._taker.expect([] if may_be_mailbox else ready)
+        self._taker.begin_listing()
         for position, decision in enumerate(ready):
             self._progress.files_left = len(ready) - position
             if position and not position % MAX_FILES:
@@ -294,10 +291,10 @@ class Attempt:
             self._has_worked = True
             end = position if self._store.rescued(self._job) else position - position % MAX_FILES + MAX_FILES
             upcoming = takewhile(lambda one: one.file not in markers, ready[position:end])
-            if remaining := await self._taker.advance(file, upcoming):
-                await self._handle(decision._replace(file=remaining), listing)
-            else:
+            if await self._taker.advance(file, upcoming):
                 self._count_result(file)
+            else:
+                await self._handle(decision, listing)
             if markers:
                 self._note_gap(gaps, file)
         self._progress.files_left = 0
@@ -417,8 +414,7 @@ class Attempt:
                     reached = self._progress.done
                 was_connected = error.step in (ConnectionStep.LIST, ConnectionStep.TRANSFER)
                 is_back_soon = bool(failures) and error.step in (ConnectionStep.CONNECT, ConnectionStep.HANDSHAKE)
-                is_limited = self._taker.may_be_limited and error.step in _BEFORE_SESSION
-                if failures == len(RECONNECT_PAUSES_S) or not (was_connected or is_back_soon or is_limited):
+                if failures == len(RECONNECT_PAUSES_S) or not (was_connected or is_back_soon):
                     raise
                 log.info("job %s: connecting again: %s", self._job.name, error, extra=fields(index=self._run.id))
             await trio.sleep(RECONNECT_PAUSES_S[failures])

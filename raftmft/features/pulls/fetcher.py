@@ -84,11 +84,8 @@ class Fetcher:
         self._idle = idle
         self._process: FetchProcess | None = None
         self._address = ""
-        self.claims: dict[bytes, bytes] = {}
-        """By path, the suffixes that removals have given their files, also after an error. Callers take them out."""
-        self.unstored: dict[bytes, bytes] = {}
-        """By key, the content that `fetch_all` has read in vain. `fetch` uses it, because a mailbox may remove a file
-        some time after its download. Callers take out what is stored."""
+        self.claim = b""
+        """The suffix that the last `remove` has given its file, or b"". It is also known after an error."""
 
     async def entries(
         self, directory: bytes, limit: int, on_truncated: Callable[[str], None] = lambda reason: None
@@ -122,19 +119,13 @@ class Fetcher:
         await self._attach_worker(open_session)
         is_repeatable = file.etag or file.ctime_ns  # S3 and mounts keep their files
         spool = [] if is_repeatable or file.size > MAX_SPOOLED_BYTES else [self._spool_directory, MAX_SPOOLED_BYTES]
-        fetched = await self._call("fetch", file, offer, list(known), times.value, spool, self.unstored.get(offer.key))
-        self.unstored.pop(offer.key, None)
-        return Fetched(*fetched)
+        return Fetched(*await self._call("fetch", file, offer, list(known), times.value, spool))
 
     async def fetch_all(self, files: Sequence[tuple[RemoteFile, Offer]], open_session: OpenSession) -> None:
-        """Reads small files at the same time, and stores them in order, up to the first that causes any doubt."""
+        """Reads small objects at the same time, and stores them in order, up to the first that causes any doubt."""
         if files:
             await self._attach_worker(open_session)
             await self._call("fetch_all", files)
-
-    async def sends_again(self, file: RemoteFile) -> bool:
-        """Logs in again, and returns whether the server still sends the file of the last `fetch` unchanged."""
-        return bool(await self._call("sends_again", file))
 
     async def spooled(self) -> AsyncGenerator[bytes]:
         """Yields the content of the file that the last fetch has spooled."""
@@ -167,11 +158,12 @@ class Fetcher:
 
         With `must_compare`, the file is read after its claim (claims.py), and must have the `digest`. Raises Different.
         """
+        self.claim = b""
         await self._call("remove", file, target, number, digest, may_claim, must_compare)
 
-    async def remove_all(self, calls: Sequence[tuple[object, ...]]) -> list[bool | None]:
-        """Performs `remove` with each of these arguments at the same time. Returns True for each success."""
-        return list(await self._call("remove_all", calls))
+    async def remove_all(self, objects: Sequence[tuple[RemoteFile, bytes | None]], number: int) -> list[bool | None]:
+        """Performs `remove` for each object and its target at the same time. Returns True for each success."""
+        return list(await self._call("remove_all", objects, number))
 
     async def log_out(self) -> None:
         """Ends the connection in an orderly way, if there is one, and gives up the process. Raises nothing."""
@@ -250,9 +242,7 @@ class Fetcher:
                     if kind == "storing":
                         limit.deadline = trio.current_time() + MAX_STORING_S
                     elif kind == "claimed":
-                        self.claims[value[0]] = value[1]
-                    elif kind == "unstored":
-                        self.unstored[value[0]] = value[1]
+                        self.claim = value
                     elif kind == "progress":
                         self._progress.done = value
                         self._progress.total = max(self._progress.total, value)

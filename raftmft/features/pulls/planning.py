@@ -18,14 +18,12 @@ from raftmft.core.rules.reruns.runs import is_marker
 from raftmft.core.rules.store import is_batched
 from raftmft.core.rules.uploads import UPLOAD
 from raftmft.core.state import Refuse
-from raftmft.features.connections import urls
 from raftmft.features.pulls.directories import Directories
 from raftmft.features.pulls.listing import PullListing, sliced
 from raftmft.features.pulls.selection import PullSelection
 from raftmft.features.pulls.survey import PullSurvey, Surveyor, has_same_metadata
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.schedules import is_ahead
-from raftmft.outbound.remote.endpoint import SFTP
 from raftmft.text.amounts import duration_text
 from raftmft.wire.pull import Offer
 
@@ -218,11 +216,6 @@ class Planner:
             )
         except Refuse:
             return False
-
-    def may_use_lanes(self) -> bool:
-        """Returns False if the connection limits its sessions, unless it is SFTP, whose lanes share one."""
-        connection = self._machine.connections.get(self._settings.connection)
-        return connection is None or not connection.spec.get("parallel") or urls.server_of(connection.spec).kind == SFTP
 
     def offer_of(self, file: RemoteFile) -> Offer:
         """Returns the upload of a file."""

@@ -1,10 +1,9 @@
 """The fetch process, which does all the talking to a partner's server for one run.
 
 It performs one call of its node at a time (fetcher.py) and keeps no records. A call is [function, arguments...], and
-the process answers with any number of the first five messages, and then one of the last two:
+the process answers with any number of the first four messages, and then one of the last two:
 
-    ["progress", offset]    ["storing", None]    ["entries", batch]    ["claimed", [path, suffix]]
-    ["unstored", [key, content]]
+    ["progress", offset]    ["storing", None]    ["entries", batch]    ["claimed", suffix]
     ["return", value]       ["error", [class, step, text]]
 
 Its other socket leads to a worker (wire/pull.py).
@@ -17,7 +16,7 @@ import socket
 import time
 from collections.abc import Generator, Sequence
 from contextlib import closing, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from itertools import batched, takewhile
 from typing import Any, cast
 
@@ -43,6 +42,7 @@ from raftmft.outbound.remote.base import (
     RemoteError,
     Renamer,
     Resolver,
+    Shareable,
     Touched,
 )
 from raftmft.outbound.remote.clients import connect
@@ -123,7 +123,6 @@ class Reading:
 class Calls:
     """The functions that the node calls. Files and offers arrive as lists. All raise RemoteError."""
 
-    _endpoint: Endpoint
     _remote: Remote
     _lanes: Lanes
 
@@ -134,22 +133,18 @@ class Calls:
         self._renames_by_copying = False
         """Such a rename is not atomic, so further claims would only cost a second download each."""
         self._spool = Spool()
-        self._fetched = Reading()
-        self._content: bytes | None = None
         self._refusal: Result | None = None
         """The worker's result, if it has come before the end of the current file."""
 
     def connect(self, endpoint: dict[str, Any]) -> str | None:
         """Logs in, and returns the address that answered. This is the first call, and the next one after `check`."""
         passed: dict[ConnectionStep, str] = {}
-        self._endpoint = Endpoint(**endpoint)
-        self._remote = connect(self._endpoint, passed.__setitem__)
-        self._lanes = Lanes(self._remote, self._endpoint)
+        self._remote = connect(Endpoint(**endpoint), passed.__setitem__)
+        self._lanes = Lanes(cast(Shareable, self._remote))
         return passed.get(ConnectionStep.CONNECT)
 
     def close(self) -> None:
         """Logs out."""
-        self._lanes.log_out()
         self._remote.close()
 
     def check(self) -> None:
@@ -161,7 +156,6 @@ class Calls:
 
     def entries(self, directory: bytes) -> None:
         """Sends the entries of a directory in batches, also those before an error."""
-        self._lanes.log_out()
         batch: list[RemoteEntry] = []
         try:
             for entry in self._remote.entries(directory):
@@ -173,16 +167,8 @@ class Calls:
             if batch:
                 self._node.send("entries", batch)
 
-    def fetch(
-        self, file: list[Any], offer: list[Any], known: list[str], times: str, spool: list[Any], content: bytes | None
-    ) -> Fetched:
-        """Passes a file to the worker, and has it published unless its digest is `known`.
-
-        `content` is what `fetch_all` has read of it. The server is then not asked again.
-        """
-        self._content = content
-        if content is None:
-            self._lanes.log_out()
+    def fetch(self, file: list[Any], offer: list[Any], known: list[str], times: str, spool: list[Any]) -> Fetched:
+        """Passes a file to the worker, and has it published unless its digest is `known`."""
         try:
             return self._fetch(_on_server(RemoteFile(*file)), Offer(*offer), known, Times(times), spool)
         except CannotResume:  # the partial upload has been discarded
@@ -190,36 +176,15 @@ class Calls:
 
     def fetch_all(self, files: list[list[Any]]) -> None:
         """See Fetcher."""
-        unstored: dict[bytes, bytes] = {}
 
         def read(remote: Remote, item: list[Any]) -> tuple[Offer, bytes]:
-            offer = Offer(*item[1])
-            unstored[offer.key] = _read_small(remote, RemoteFile(*item[0]))
-            return offer, unstored[offer.key]
+            return Offer(*item[1]), _read_small(remote, RemoteFile(*item[0]))
 
-        try:
-            with closing(self._lanes.map(read, files)) as results:
-                for group in batched(takewhile(bool, results), FILES_AT_ONCE, strict=False):
-                    self._refusal = None
-                    if self._end(PullFrameKind.FILES, group).reason:
-                        return
-                    for offer, _ in filter(None, group):
-                        del unstored[offer.key]
-        finally:
-            for entry in unstored.items():
-                self._node.send("unstored", entry)
-
-    def sends_again(self, fields: list[Any]) -> bool:
-        """See Fetcher. Some mailboxes remove a file only at the logout."""
-        file = RemoteFile(*fields)
-        if self._fetched.is_touched or self._fetched.length != file.size:
-            return False
-        self.close()
-        self.connect(asdict(self._endpoint))
-        with suppress(FileError):
-            again = self._hashed(file, Reading())
-            return again.digest == self._fetched.digest and not again.is_touched and not self._remote.has_vanished
-        return False
+        self._refusal = None
+        with closing(self._lanes.map(read, files)) as results:
+            for group in batched(takewhile(bool, results), FILES_AT_ONCE, strict=False):
+                if self._end(PullFrameKind.FILES, group).reason:
+                    return
 
     def spooled(self, number: int) -> bytes:
         """Returns a piece of the file that the last fetch has spooled, or b"" after its end."""
@@ -237,23 +202,23 @@ class Calls:
         if target is not None and self._remote.stat(target) is not None:
             target = target.removesuffix(file.name) + numbered(file.name, number)
         if may_claim and not file.claim and (claimed := self._claim(file)):
-            self._node.send("claimed", [file.path, claimed.claim])
+            self._node.send("claimed", claimed.claim)
             with suppress(NotFound):  # the server may only have pretended to rename it
                 self._remove_claimed(claimed, target, digest, must_compare=must_compare)
                 return self._confirm_removal(file)
-            self._node.send("claimed", [file.path, b""])
+            self._node.send("claimed", b"")
         self._remove(_on_server(file), target, digest if must_compare else "")
 
-    def remove_all(self, calls: list[list[Any]]) -> list[bool | None]:
+    def remove_all(self, objects: list[list[Any]], number: int) -> list[bool | None]:
         """See Fetcher."""
 
-        def remove(remote: Remote, arguments: list[Any]) -> bool:
+        def remove(remote: Remote, item: list[Any]) -> bool:
             lane = copy.copy(self)
             lane._remote = remote
-            lane.remove(*arguments)
+            lane.remove(item[0], item[1], number, digest="", may_claim=False, must_compare=False)
             return True
 
-        return list(self._lanes.map(remove, calls))
+        return list(self._lanes.map(remove, objects))
 
     def _claim(self, file: RemoteFile) -> RemoteFile | None:
         """Returns the claimed file, or None if the server does not rename it."""
@@ -322,17 +287,15 @@ class Calls:
         if kind == PullFrameKind.RESULT:
             return Fetched(*value)
         offset = value
-        first = self._fetched = Reading(value)
+        first = Reading(value)
         self._spool.close()
         self._spool = Spool() if offset else Spool(*spool)
         self._refusal = None
         try:
             if not self._send_content(file, first, is_hashed=not offset):
                 return Fetched(*self._end(PullFrameKind.SUSPEND), was_opened=True)
-            has_vanished = self._content is None and self._remote.has_vanished
-            if self._content is not None:  # the server may have had another file since
-                digest, is_verified = blake3(self._content).hexdigest(), False
-            elif offset:
+            has_vanished = self._remote.has_vanished
+            if offset:
                 if first.is_touched:
                     raise CannotResume(f"the time of {checks.shown(file.path)} has changed")
                 digest = self._hashed(file, Reading()).digest if known and not has_vanished else ""
@@ -351,7 +314,7 @@ class Calls:
 
     def _send_content(self, file: RemoteFile, reading: Reading, *, is_hashed: bool) -> bool:
         """Returns False if the worker has refused the file before its end, and it cannot be rescued."""
-        with closing(self._read(file, reading, self._content)) as pieces:
+        with closing(self._read(file, reading)) as pieces:
             for piece in pieces:
                 self._spool.write(piece)
                 if self._refusal is None and self._worker.has_input():
@@ -426,14 +389,10 @@ class Calls:
         except StreamClosed:
             return Result("connection lost", SESSION_ENDED)
 
-    def _read(self, file: RemoteFile, reading: Reading, content: bytes | None = None) -> Generator[memoryview]:
+    def _read(self, file: RemoteFile, reading: Reading) -> Generator[memoryview]:
         """Yields the content from `reading.length` on, in pieces that fit into a frame, and reports the progress."""
-        if content is None:
-            pieces = whole_files.read(self._remote, file.path, _entry_of(file), reading.length)
-        else:
-            pieces = (piece for piece in [content[reading.length :]])
         try:
-            with closing(pieces):
+            with closing(whole_files.read(self._remote, file.path, _entry_of(file), reading.length)) as pieces:
                 for piece in pieces:
                     for start in range(0, len(piece), pull.MAX_DATA_BYTES):
                         yield (part := memoryview(piece)[start : start + pull.MAX_DATA_BYTES])

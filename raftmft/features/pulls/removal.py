@@ -95,7 +95,7 @@ class Removal:
                     file, target, self._run.id, record.digest, may_claim=may_claim, must_compare=must_compare
                 )
             finally:
-                file = file._replace(claim=file.claim or self._fetcher.claims.pop(file.path, b""))
+                file = file._replace(claim=file.claim or self._fetcher.claim)
         except Different:
             return await self._handle_different(file, record)
         except NotFound:
@@ -115,21 +115,18 @@ class Removal:
         return True
 
     async def remove_all(self, files: list[RemoteFile]) -> list[RemoteFile]:
-        """Removes those of the files that are taken and need no special care, and returns them. Reports no failures."""
+        """Removes those of the objects that are taken and need no special care, and returns them. Reports no errors."""
         await self._planner.directories.find_neighbors()
-        calls = {}
+        targets = {}
         for file in files:
             record = self._recorder.record_of(file)
             if record is None or record.state != TAKEN or dirname(file.path) not in self.directories:
                 continue
-            if record.size == file.size and not (
-                self._planner.records_of_others(file) or self._reason_to_keep(file, record)
-            ):
-                target = self._planner.selection.moved_path(file.path)
-                must_compare = await self._must_compare(file, record)
-                calls[file] = (file, target, self._run.id, record.digest, self._planner.may_claim, must_compare)
+            needs_care = self._planner.records_of_others(file) or self._reason_to_keep(file, record)
+            if not needs_care and not await self._must_compare(file, record):
+                targets[file] = self._planner.selection.moved_path(file.path)
         self._recorder.check_settings()
-        removed = list(compress(calls, await self._fetcher.remove_all(list(calls.values()))))
+        removed = list(compress(targets, await self._fetcher.remove_all(list(targets.items()), self._run.id)))
         self._unrecorded += [file.key(self._job.settings.connection) for file in removed]
         await self._count(len(removed))
         return removed

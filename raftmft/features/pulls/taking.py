@@ -1,13 +1,14 @@
 """Takes the files that are ready, removes them on the server, and records why either has failed.
 
-A *batch* does that for consecutive small files, but reports no errors. The rest is done one file at a time.
+A *batch* does that for consecutive small objects of a bucket, but reports no errors. All other files are taken one at a
+time, because an SFTP or FTPS server may remove a file at any time after its download. A crash would then lose every
+file that was read ahead.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from posixpath import dirname
 
 import trio
@@ -30,10 +31,6 @@ _PASSING = frozenset({"quota", "no space", "limit", "conflict", "scan result", "
 MAX_SMALL_BYTES = 1 << 20
 MAX_BATCH_BYTES = 8 << 20
 MIN_BATCH_FILES = 4
-MIN_TESTED_FILES = 16
-"""A directory with fewer files is not worth the test for a mailbox, which takes as long as three of them."""
-TEST_EVERY_S = 10.0
-"""Each test is a login, and firewalls commonly allow six connections in 30 seconds."""
 
 
 class Taker:
@@ -62,14 +59,8 @@ class Taker:
         self._check_user = check_user
         self._rescuer = rescuer
         self._session = session
-        self._may_batch = planner.may_use_lanes()
-        self.may_be_limited = False
-        """Whether a refused login may be due to this attempt's further connections."""
-        self._next_test_s = 0.0
-        self._untested: Counter[bytes] = Counter()
-        self._is_repeatable: dict[bytes, bool] = {}
-        """By directory, whether the server has sent a file again after a logout."""
-        self._batched: dict[RemoteFile, RemoteFile | None] = {}
+        self._may_batch = True
+        self._batched: dict[RemoteFile, bool] = {}
         """What `advance` has yet to return."""
         self._elusive: set[RemoteFile] = set()
         """The listed files that were gone or different when this attempt tried to read them."""
@@ -84,19 +75,18 @@ class Taker:
         self.may_have_lost = False
         """Whether a file that was not stored may have left the server, which only another listing can show."""
 
-    def expect(self, ready: list[PullDecision]) -> None:
-        """Begins the work on a listing. Only the directories of the `ready` files are tested for batches."""
+    def begin_listing(self) -> None:
+        """Forgets the results of batches, because a new listing can show other files with the same keys."""
         self._batched = {}
-        self._untested = Counter(dirname(one.file.path) for one in ready if _is_small(one.file) and not one.file.etag)
 
-    async def advance(self, file: RemoteFile, upcoming: Iterable[PullDecision]) -> RemoteFile | None:
+    async def advance(self, file: RemoteFile, upcoming: Iterable[PullDecision]) -> bool:
         """Performs a batch of the `upcoming` files, which begin with this one, unless it was part of an earlier batch.
 
-        Returns None if nothing remains to be done for the file, and otherwise the file with any claim that it now has.
+        Returns whether nothing remains to be done for the file.
         """
         if self._may_batch and len(batch := self._batch_of(upcoming)) >= MIN_BATCH_FILES:
             await self._perform(batch)
-        return self._batched.pop(file, file)
+        return self._batched.pop(file, False)
 
     async def take_and_remove(self, file: RemoteFile, times: Times) -> bool:
         """Does what remains to be done for a file. Returns False if the server has another file in its place."""
@@ -178,17 +168,7 @@ class Taker:
             self._removal.vanished.add(key)
         if fetched.is_verified and self._settings.after != KEEP:
             self._removal.was_read(key, file.ctime_ns, trio.current_time())
-        if fetched.is_verified and times == Times.REAL and _is_small(file):
-            await self._test_for_mailbox(file)
         return True
-
-    async def _test_for_mailbox(self, file: RemoteFile) -> None:
-        directory = dirname(file.path)
-        is_due = self._may_batch and trio.current_time() >= self._next_test_s
-        if is_due and directory not in self._is_repeatable and self._untested[directory] >= MIN_TESTED_FILES:
-            self._next_test_s = trio.current_time() + TEST_EVERY_S
-            async with self._tentatively():
-                self._is_repeatable[directory] = await self._fetcher.sends_again(file)
 
     def _batch_of(self, upcoming: Iterable[PullDecision]) -> list[PullDecision]:
         batch: list[PullDecision] = []
@@ -196,7 +176,7 @@ class Taker:
         for decision in upcoming:
             file = decision.file
             size_bytes += file.size
-            if file in self._batched or not _is_small(file) or size_bytes > MAX_BATCH_BYTES:
+            if file in self._batched or not _is_small_object(file) or size_bytes > MAX_BATCH_BYTES:
                 break
             if decision.action == Action.REMOVE:
                 may_join = dirname(file.path) in self._removal.directories
@@ -209,46 +189,31 @@ class Taker:
 
     def _may_read_ahead(self, file: RemoteFile, batch_bytes: int) -> bool:
         """The user's limits must admit the file together with those before it."""
-        directory = dirname(file.path)
-        # A server that does not let the job remove its files probably does that itself, some time after the download.
-        leaves_removal_to_job = self._settings.after == KEEP or directory in self._removal.directories
-        is_repeatable = bool(file.etag or (leaves_removal_to_job and self._is_repeatable.get(directory)))
-        key = file.key(self._settings.connection)
-        is_new = key not in self._fetcher.unstored and not self._planner.comparable(key)
-        return is_repeatable and is_new and self._planner.admits(file, batch_bytes, self._session())
+        is_new = not self._planner.comparable(file.key(self._settings.connection))
+        return is_new and self._planner.admits(file, batch_bytes, self._session())
 
     async def _perform(self, batch: list[PullDecision]) -> None:
         files = [one.file for one in batch]
         new = [(one.file, self._planner.offer_of(one.file)) for one in batch if one.action == Action.TAKE]
         self._progress.begin("fetching", text_of(files[0].path), files[0].size)
         began_s = trio.current_time()
-        async with self._tentatively():
+        try:
             await self._fetcher.fetch_all(new, self._open_session)
             if self._settings.after != KEEP:
                 for file, offer in new:
                     if self._recorder.state_of(file) == TAKEN:
                         self._removal.was_read(offer.key, file.ctime_ns, began_s)
-                self._batched |= dict.fromkeys(await self._removal.remove_all(files))
+                self._batched |= dict.fromkeys(await self._removal.remove_all(files), True)
+        except RemoteError:
+            self._may_batch = False
         missing = []
         for file in files:
-            claimed = file._replace(claim=self._fetcher.claims.pop(file.path, b""))
             if (state := self._recorder.state_of(file)) in READ:
-                self._fetcher.unstored.pop(file.key(self._settings.connection), None)
-                self._batched.setdefault(file, claimed if state == TAKEN and self._settings.after != KEEP else None)
+                self._batched.setdefault(file, state != TAKEN or self._settings.after == KEEP)
             else:
                 missing.append(file)
         if missing:  # the first has ended the batch, so it is tried alone
-            self._batched.setdefault(missing[0], missing[0])
-
-    @asynccontextmanager
-    async def _tentatively(self) -> AsyncIterator[None]:
-        """Not even a refused login counts here, because the server may only limit its connections."""
-        try:
-            yield
-        except RemoteError:
-            self._may_batch = False
-            self.may_be_limited = True
-            await trio.sleep(TICK_S)  # for the server to notice that the connections have ended
+            self._batched.setdefault(missing[0], False)
 
     async def _compared_instead(self, file: RemoteFile, earlier: dict[str, FileRecord]) -> Fetched | None:
         """Recognizes a file that cannot be stored, for example because its first copy fills the quota.
@@ -290,6 +255,5 @@ class Taker:
             await self.fail(file, fetched.text, SHORT_PAUSE_MS if fetched.reason in _PASSING else LONG_PAUSE_MS)
 
 
-def _is_small(file: RemoteFile) -> bool:
-    """Files that need special care do not count: those without a time, on a mount, or with a claim."""
-    return file.size <= MAX_SMALL_BYTES and file.has_time and not file.ctime_ns and not file.claim
+def _is_small_object(file: RemoteFile) -> bool:
+    return bool(file.etag) and file.size <= MAX_SMALL_BYTES and file.has_time

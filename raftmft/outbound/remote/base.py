@@ -129,9 +129,8 @@ class Renamer(Protocol):
         """Like `Remote.move`, for an unused name in the same directory. It is atomic if the server allows that."""
 
 
-@runtime_checkable
 class Shareable(Protocol):
-    """A Remote that can work on several files with one login: SFTP or a bucket."""
+    """A Remote that can work on several files at once: a bucket."""
 
     def shared(self) -> Remote:
         """Returns a Remote for another thread. It ends with this one, and must not be closed."""

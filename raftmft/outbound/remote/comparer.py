@@ -6,7 +6,6 @@ difference therefore counts only if another listing confirms it, and a read is c
 
 from __future__ import annotations
 
-import copy
 import posixpath
 from collections import Counter
 
@@ -36,12 +35,6 @@ class Comparer:
         """By whether the file was missing, which says nothing about the times in listings."""
         self._touched: tuple[bytes, RemoteEntry] | None = None
         self.has_vanished = False
-
-    def shared(self, remote: Remote) -> Comparer:
-        """Returns the checks of another lane. Both keep what either learns about the server."""
-        other = copy.copy(self)
-        other._remote = remote
-        return other
 
     def require(self, path: bytes, listed: RemoteEntry) -> RemoteEntry | None:
         """Raises NotFound or Changed unless the file is the listed one. Returns its `stat`, if the server has one."""

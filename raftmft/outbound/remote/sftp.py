@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import os
 import posixpath
 import re
@@ -187,12 +186,6 @@ class SftpRemote:
         with self._errors("rename", old):
             self._session.call(rename)
         self._comparer.follow(path, target)
-
-    def shared(self) -> SftpRemote:
-        """See Shareable."""
-        other = copy.copy(self)
-        other._comparer = self._comparer.shared(other)
-        return other
 
     def close(self) -> None:
         """See Remote."""

@@ -39,8 +39,7 @@ class Server:
         self.calls = []
         self.before = lambda operation, path: None
         self.verdict = None
-        self.claims = {}
-        self.unstored = {}
+        self.claim = b""
         self.allowed_claims = 0
         """The number of removals that were allowed to rename their file. This server renames none."""
         self.ctime_ns = 0
@@ -115,9 +114,6 @@ class Server:
             return _refusal(outcome)._replace(was_opened=True)
         refusal = outcome.value.get("refused", "")
         return Fetched(refusal and "scan result", refusal, True, is_there, not is_there)
-
-    async def sends_again(self, file):
-        return False
 
     async def digest(self, file):
         return blake3(self._read("digest", file)).hexdigest()

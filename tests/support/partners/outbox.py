@@ -82,12 +82,6 @@ class Habits:
     dates_renames: bool = False
     """A renamed file has a new time, as on a server that stores its files in a bucket."""
     max_listed: int | None = None
-    spends_at_logout: bool = False
-    """SFTP: a mailbox sends a file any number of times until then."""
-    max_handles: int = 1000
-    """SFTP: for open files."""
-    max_logins: int = 1000
-    """FTPS: further connections are refused like a wrong password."""
 
 
 @dataclass(eq=False)
@@ -127,7 +121,7 @@ class Download:
                 raise ConnectionCut
             end = min(end, self.cut_at)
         content = self.offer.content
-        if (offset < len(content) <= end or not content) and not self._outbox.habits.spends_at_logout:
+        if offset < len(content) <= end or not content:
             self._outbox.hand_out(self.offer)
         return content[offset:end]
 
@@ -141,10 +135,6 @@ class Outbox:
         self.was_truncated = False
         """Whether the latest listing was."""
         self.on_open = lambda: None
-        self.most_handles = 0
-        """SFTP: the largest number of files that were open at once."""
-        self.logins: list[bool] = []
-        """FTPS: whether each was accepted."""
         self.before_changes: list[Callable[[], object]] = []
         """Each of the next requests to rename, move or delete a file first calls one of these."""
         self._current: dict[str, Offer] = {}

@@ -35,13 +35,6 @@ class _SftpFiles(asyncssh.SFTPServer):
     def __init__(self, outbox: Outbox, channel) -> None:
         super().__init__(channel)
         self._outbox = outbox
-        self._handles = 0
-        self._opened: list[Offer] = []
-
-    def exit(self):
-        if self._outbox.habits.spends_at_logout:
-            for offer in self._opened:
-                self._outbox.hand_out(offer)
 
     def map_path(self, path):
         raise asyncssh.SFTPOpUnsupported("The outbox does not support this request")
@@ -68,13 +61,7 @@ class _SftpFiles(asyncssh.SFTPServer):
             raise asyncssh.SFTPFailure("The directory has too many entries")
 
     def open(self, path, flags, attributes):
-        if self._handles >= self._outbox.habits.max_handles:
-            raise asyncssh.SFTPFailure("Too many open files")
-        download = self._outbox.open(path.decode())
-        self._opened.append(download.offer)
-        self._handles += 1
-        self._outbox.most_handles = max(self._outbox.most_handles, self._handles)
-        return download
+        return self._outbox.open(path.decode())
 
     def read(self, download, offset, size):
         try:
@@ -83,7 +70,7 @@ class _SftpFiles(asyncssh.SFTPServer):
             self._hang_up()
 
     def close(self, download):
-        self._handles -= 1
+        pass
 
     def mkdir(self, path, attributes):
         self._outbox.make_directory(path.decode())
@@ -146,7 +133,6 @@ class _FtpsFiles:
 
     def __init__(self, outbox: Outbox) -> None:
         self._outbox = outbox
-        self._logged_in: set[Session] = set()
 
     def script(self) -> dict[str, Callable[[Session, str], object]]:
         commands = {
@@ -164,19 +150,7 @@ class _FtpsFiles:
             "RNTO": self._rename_to,
             "MKD": self._make_directory,
         }
-        answers = {verb: partial(self._answer, command) for verb, command in commands.items()}
-        return answers | {"PASS": self._log_in, "QUIT": self._log_out}
-
-    def _log_in(self, session: Session, password: str) -> str:
-        self._outbox.logins.append(len(self._logged_in) < self._outbox.habits.max_logins)
-        if not self._outbox.logins[-1]:
-            return "530 Login incorrect"
-        self._logged_in.add(session)
-        return session.do_PASS(password)
-
-    def _log_out(self, session: Session, _: str) -> str:
-        self._logged_in.discard(session)
-        return Session.do_QUIT
+        return {verb: partial(self._answer, command) for verb, command in commands.items()}
 
     def _answer(self, command: Callable[[Session, str], str | None], session: Session, argument: str) -> str | None:
         directory = HOME if session.directory == "/" else session.directory
