@@ -291,6 +291,8 @@ class Attempt:
             self._has_worked = True
             end = position if self._store.rescued(self._job) else position - position % MAX_FILES + MAX_FILES
             upcoming = takewhile(lambda one: one.file not in markers, ready[position:end])
+            is_followed = self._settings.after == KEEP and position + 1 < len(ready)  # otherwise a removal comes first
+            self._fetcher.next_path = ready[position + 1].file.path if is_followed else b""
             if await self._taker.advance(file, upcoming):
                 self._count_result(file)
             else:

@@ -84,6 +84,8 @@ class Fetcher:
         self._idle = idle
         self._process: FetchProcess | None = None
         self._address = ""
+        self.next_path = b""
+        """The file that the caller expects to fetch right after the next one, or b"" (see `Pipeliner`)."""
         self.claim = b""
         """The suffix that the last `remove` has given its file, or b"". It is also known after an error."""
 
@@ -119,7 +121,7 @@ class Fetcher:
         await self._attach_worker(open_session)
         is_repeatable = file.etag or file.ctime_ns  # S3 and mounts keep their files
         spool = [] if is_repeatable or file.size > MAX_SPOOLED_BYTES else [self._spool_directory, MAX_SPOOLED_BYTES]
-        return Fetched(*await self._call("fetch", file, offer, list(known), times.value, spool))
+        return Fetched(*await self._call("fetch", file, offer, list(known), times.value, spool, self.next_path))
 
     async def fetch_all(self, files: Sequence[tuple[RemoteFile, Offer]], open_session: OpenSession) -> None:
         """Reads small objects at the same time, and stores them in order, up to the first that causes any doubt."""

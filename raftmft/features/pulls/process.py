@@ -37,6 +37,7 @@ from raftmft.outbound.remote.base import (
     FileError,
     LoginRefused,
     NotFound,
+    Pipeliner,
     Remote,
     RemoteEntry,
     RemoteError,
@@ -167,8 +168,12 @@ class Calls:
             if batch:
                 self._node.send("entries", batch)
 
-    def fetch(self, file: list[Any], offer: list[Any], known: list[str], times: str, spool: list[Any]) -> Fetched:
+    def fetch(
+        self, file: list[Any], offer: list[Any], known: list[str], times: str, spool: list[Any], next_path: bytes
+    ) -> Fetched:
         """Passes a file to the worker, and has it published unless its digest is `known`."""
+        if isinstance(self._remote, Pipeliner):
+            self._remote.announce(next_path)
         try:
             return self._fetch(_on_server(RemoteFile(*file)), Offer(*offer), known, Times(times), spool)
         except CannotResume:  # the partial upload has been discarded

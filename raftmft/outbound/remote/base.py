@@ -129,6 +129,14 @@ class Renamer(Protocol):
         """Like `Remote.move`, for an unused name in the same directory. It is atomic if the server allows that."""
 
 
+@runtime_checkable
+class Pipeliner(Protocol):
+    """A Remote that can check a file while it closes the previous one: SFTP."""
+
+    def announce(self, path: bytes) -> None:
+        """Names the file that will be read right after the next `read`, or b"". This does not open it."""
+
+
 class Shareable(Protocol):
     """A Remote that can work on several files at once: a bucket."""
 

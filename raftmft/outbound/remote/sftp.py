@@ -1,12 +1,19 @@
-"""The client of a partner's SFTP server."""
+"""The client of a partner's SFTP server.
+
+A small file takes three round trips: OPEN, READ, and CLOSE together with the STAT of this file and the next one. The
+server must handle the requests about one file in order (draft-ietf-secsh-filexfer-02, section 6.1).
+"""
 
 from __future__ import annotations
 
+import math
 import os
 import posixpath
 import re
 import socket
+import time
 from collections.abc import AsyncIterator, Generator, Iterator
+from concurrent.futures import Future
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 
@@ -34,6 +41,8 @@ from raftmft.outbound.sftp.login import OptionNames, UnknownHostKey, UnusableKey
 from raftmft.text.display import clipped
 
 ENTRIES_PER_BATCH = 500
+MAX_EARLY_STAT_S = 0.1
+"""A STAT that was sent with a CLOSE is repeated if it is needed later than this."""
 NAMES = OptionNames(
     key_options="the connection's key, passphrase and host key",
     host_key="the host key",
@@ -63,6 +72,9 @@ class SftpRemote:
         self._step = ConnectionStep.CONNECT
         self._has_stat = False
         self._comparer = Comparer(self)
+        self._next_path = b""
+        self._early_stats: dict[bytes, Future[RemoteEntry | None]] = {}
+        self._closed_s = -math.inf
         try:
             self._session = session.SftpClientSession(dialing.server_of(endpoint), self._log_in, endpoint.stall_limit_s)
         except (TransientError, asyncssh.SFTPError) as error:
@@ -119,9 +131,16 @@ class SftpRemote:
 
     def stat(self, path: bytes) -> RemoteEntry | None:
         """See Remote."""
+        early = self._early_stats.pop(path, None)
         path = self._path(path)
         with self._errors("check", path):
+            if early is not None and time.monotonic() - self._closed_s < MAX_EARLY_STAT_S:
+                return self._session.wait(early)
             return self._session.call(partial(self._look_up, path))
+
+    def announce(self, path: bytes) -> None:
+        """See Pipeliner."""
+        self._next_path = path
 
     def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes]:
         """See Remote."""
@@ -130,8 +149,10 @@ class SftpRemote:
         position = offset
         with self._errors("read", whole):
             file = self._session.call(lambda: self._sftp.open(whole, "rb"))
+            stat_early = partial(self._stat_early, path)
+            pieces = reading.read_to_end(self._session, file, offset, expected.size, on_closing=stat_early)
             try:
-                with closing(reading.read_to_end(self._session, file, offset, expected.size)) as pieces:
+                with closing(pieces):
                     for piece in pieces:
                         position += len(piece)
                         yield piece
@@ -139,6 +160,7 @@ class SftpRemote:
                 if offset:
                     raise CannotResume(f"the server does not send {checks.shown(whole)} from an offset") from None
                 raise
+        self._closed_s = time.monotonic()
         self._comparer.require_after_read(path, expected, before, position)
 
     def delete(self, path: bytes, expected: RemoteEntry) -> None:
@@ -193,6 +215,15 @@ class SftpRemote:
 
     def _path(self, path: bytes) -> bytes:
         return checks.joined(self._directory, path) or b"."
+
+    def _stat_early(self, path: bytes) -> None:
+        self._closed_s = -math.inf  # unless the reading has been completed
+        if self._has_stat:  # otherwise each would list the directory
+            self._early_stats = {
+                one: self._session.submit(partial(self._look_up, self._path(one)))
+                for one in (path, self._next_path)
+                if one
+            }
 
     @contextmanager
     def _errors(self, verb: str, path: bytes, step: ConnectionStep = ConnectionStep.TRANSFER) -> Iterator[None]:

@@ -169,13 +169,20 @@ def piece_bytes(request_bytes: int) -> int:
     return network.PIECE_BYTES // request_bytes * request_bytes or network.PIECE_BYTES
 
 
-def abandon[T](session: SftpClientSession, file: asyncssh.SFTPClientFile, pending: Iterable[Future[T]]) -> None:
-    """Closes a file after its pending requests, and ignores errors."""
+def abandon[T](
+    session: SftpClientSession,
+    file: asyncssh.SFTPClientFile,
+    pending: Iterable[Future[T]],
+    on_closing: Callable[[], None] = lambda: None,
+) -> None:
+    """Closes a file after its pending requests, and ignores errors. `on_closing` may submit requests behind CLOSE."""
     for future in pending:
         with suppress(asyncssh.SFTPError, TransientError):
             session.wait(future)
     with suppress(asyncssh.SFTPError, TransientError):
-        session.call(file.close)
+        closed = session.submit(file.close)
+        on_closing()
+        session.wait(closed)
 
 
 def _ensure_local_user() -> None:
