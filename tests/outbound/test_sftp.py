@@ -15,7 +15,6 @@ from asyncssh.packet import String, UInt32
 
 from raftmft.outbound.remote.base import Changed, LoginRefused, RemoteEntry, RemoteError, Truncated
 from raftmft.outbound.remote.clients import connect
-from tests.support.cluster.harness import wait_for
 from tests.support.partners.directories import on_sshd
 from tests.support.partners.scripted_sftp import MTIME, ScriptedSftp, status
 from tests.support.repository.servers import Sshd
@@ -115,15 +114,14 @@ def requests_of(server: ScriptedSftp) -> list[int]:
     return kinds
 
 
-def test_a_file_and_the_next_one_are_checked_together_with_the_close(server: ScriptedSftp, monkeypatch) -> None:
+def test_the_next_file_is_checked_with_the_current_one(server: ScriptedSftp, monkeypatch) -> None:
     monkeypatch.setattr("raftmft.outbound.remote.sftp.MAX_EARLY_STAT_S", math.inf)
     server.files[b"b"] = b"content"
     kinds = requests_of(server)
     with closing(connect(server.endpoint)) as remote:
         remote.announce(b"b")
         assert b"".join(remote.read(b"a", A)) == b"content"
-        remote.announce(b"")
-        wait_for("the early checks", lambda: kinds[-3:] == [sftp.FXP_CLOSE, sftp.FXP_LSTAT, sftp.FXP_LSTAT])
+        assert kinds[-3:] == [sftp.FXP_CLOSE, sftp.FXP_LSTAT, sftp.FXP_LSTAT]
         kinds.clear()
         assert b"".join(remote.read(b"b", A._replace(name=b"b"))) == b"content"
     assert kinds == [sftp.FXP_OPEN, sftp.FXP_READ, sftp.FXP_READ, sftp.FXP_CLOSE, sftp.FXP_LSTAT]
@@ -135,7 +133,6 @@ def test_an_old_check_does_not_let_a_changed_file_be_opened(server: ScriptedSftp
     with closing(connect(server.endpoint)) as remote:
         remote.announce(b"b")
         assert b"".join(remote.read(b"a", A)) == b"content"
-        assert remote.stat(b"directory") == DIRECTORY  # the early checks have now been answered
         server.files[b"b"] = b"content and more"
         monkeypatch.setattr("raftmft.outbound.remote.sftp.MAX_EARLY_STAT_S", 0)
         with pytest.raises(Changed):

@@ -217,6 +217,11 @@ class Planner:
         except Refuse:
             return False
 
+    def has_session_limit(self) -> bool:
+        """Returns whether the connection has `--parallel`."""
+        connection = self._machine.connections.get(self._settings.connection)
+        return connection is not None and bool(connection.spec.get("parallel"))
+
     def offer_of(self, file: RemoteFile) -> Offer:
         """Returns the upload of a file."""
         path = b"/".join(self.selection.local_path(file.path))

@@ -59,7 +59,7 @@ class Taker:
         self._check_user = check_user
         self._rescuer = rescuer
         self._session = session
-        self._may_batch = True
+        self._may_batch = not planner.has_session_limit()
         self._batched: dict[RemoteFile, bool] = {}
         """What `advance` has yet to return."""
         self._elusive: set[RemoteFile] = set()
@@ -256,4 +256,4 @@ class Taker:
 
 
 def _is_small_object(file: RemoteFile) -> bool:
-    return bool(file.etag) and file.size <= MAX_SMALL_BYTES and file.has_time
+    return bool(file.etag) and file.size <= MAX_SMALL_BYTES and file.has_time and not file.claim

@@ -131,7 +131,7 @@ class Renamer(Protocol):
 
 @runtime_checkable
 class Pipeliner(Protocol):
-    """A Remote that can check a file while it closes the previous one: SFTP."""
+    """A Remote that can check the next file together with the one that it has just read: SFTP."""
 
     def announce(self, path: bytes) -> None:
         """Names the file that will be read right after the next `read`, or b"". This does not open it."""

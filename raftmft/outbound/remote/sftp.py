@@ -1,12 +1,11 @@
 """The client of a partner's SFTP server.
 
-A small file takes three round trips: OPEN, READ, and CLOSE together with the STAT of this file and the next one. The
-server must handle the requests about one file in order (draft-ietf-secsh-filexfer-02, section 6.1).
+A small file takes four round trips: OPEN, READ, CLOSE, and a STAT that travels with that of the next file. The STAT
+must not follow the CLOSE at once, because a mailbox needs a moment to remove the file.
 """
 
 from __future__ import annotations
 
-import math
 import os
 import posixpath
 import re
@@ -42,7 +41,7 @@ from raftmft.text.display import clipped
 
 ENTRIES_PER_BATCH = 500
 MAX_EARLY_STAT_S = 0.1
-"""A STAT that was sent with a CLOSE is repeated if it is needed later than this."""
+"""The STAT of the next file is repeated if it is older, because a change between STAT and OPEN is noticed late."""
 NAMES = OptionNames(
     key_options="the connection's key, passphrase and host key",
     host_key="the host key",
@@ -74,7 +73,7 @@ class SftpRemote:
         self._comparer = Comparer(self)
         self._next_path = b""
         self._early_stats: dict[bytes, Future[RemoteEntry | None]] = {}
-        self._closed_s = -math.inf
+        self._early_stat_s = 0.0
         try:
             self._session = session.SftpClientSession(dialing.server_of(endpoint), self._log_in, endpoint.stall_limit_s)
         except (TransientError, asyncssh.SFTPError) as error:
@@ -134,7 +133,7 @@ class SftpRemote:
         early = self._early_stats.pop(path, None)
         path = self._path(path)
         with self._errors("check", path):
-            if early is not None and time.monotonic() - self._closed_s < MAX_EARLY_STAT_S:
+            if early is not None and time.monotonic() - self._early_stat_s < MAX_EARLY_STAT_S:
                 return self._session.wait(early)
             return self._session.call(partial(self._look_up, path))
 
@@ -149,10 +148,8 @@ class SftpRemote:
         position = offset
         with self._errors("read", whole):
             file = self._session.call(lambda: self._sftp.open(whole, "rb"))
-            stat_early = partial(self._stat_early, path)
-            pieces = reading.read_to_end(self._session, file, offset, expected.size, on_closing=stat_early)
             try:
-                with closing(pieces):
+                with closing(reading.read_to_end(self._session, file, offset, expected.size)) as pieces:
                     for piece in pieces:
                         position += len(piece)
                         yield piece
@@ -160,8 +157,9 @@ class SftpRemote:
                 if offset:
                     raise CannotResume(f"the server does not send {checks.shown(whole)} from an offset") from None
                 raise
-        self._closed_s = time.monotonic()
+        self._stat_next()
         self._comparer.require_after_read(path, expected, before, position)
+        self._early_stat_s = time.monotonic()
 
     def delete(self, path: bytes, expected: RemoteEntry) -> None:
         """See Remote."""
@@ -216,14 +214,12 @@ class SftpRemote:
     def _path(self, path: bytes) -> bytes:
         return checks.joined(self._directory, path) or b"."
 
-    def _stat_early(self, path: bytes) -> None:
-        self._closed_s = -math.inf  # unless the reading has been completed
-        if self._has_stat:  # otherwise each would list the directory
-            self._early_stats = {
-                one: self._session.submit(partial(self._look_up, self._path(one)))
-                for one in (path, self._next_path)
-                if one
-            }
+    def _stat_next(self) -> None:
+        path, self._next_path = self._next_path, b""
+        self._early_stats.clear()
+        if path and self._has_stat:  # otherwise it would list the directory
+            with suppress(TransientError):  # what was read counts even if the connection is lost
+                self._early_stats[path] = self._session.submit(partial(self._look_up, self._path(path)))
 
     @contextmanager
     def _errors(self, verb: str, path: bytes, step: ConnectionStep = ConnectionStep.TRANSFER) -> Iterator[None]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -34,10 +34,9 @@ def read_to_end(
     *,
     end: int = sys.maxsize,
     pace: network.Pace = network.unpaced,
-    on_closing: Callable[[], None] = lambda: None,
 ) -> Generator[bytes]:
-    """Yields the content from `offset` to the file's end or to `end`, and closes the file as `abandon` does. Raises as
-    SftpClientSession does.
+    """Yields the content from `offset` to the file's end or to `end`, and closes the file. Raises as SftpClientSession
+    does.
     """
     pending: deque[tuple[Future[bytes], int]] = deque()
     step = piece_bytes(read_request_bytes(file))
@@ -63,7 +62,7 @@ def read_to_end(
                 return
             offset += count
     finally:
-        abandon(session, file, (future for future, _ in pending), on_closing)
+        abandon(session, file, (future for future, _ in pending))
 
 
 async def read_range(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:

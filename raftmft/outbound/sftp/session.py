@@ -169,20 +169,13 @@ def piece_bytes(request_bytes: int) -> int:
     return network.PIECE_BYTES // request_bytes * request_bytes or network.PIECE_BYTES
 
 
-def abandon[T](
-    session: SftpClientSession,
-    file: asyncssh.SFTPClientFile,
-    pending: Iterable[Future[T]],
-    on_closing: Callable[[], None] = lambda: None,
-) -> None:
-    """Closes a file after its pending requests, and ignores errors. `on_closing` may submit requests behind CLOSE."""
+def abandon[T](session: SftpClientSession, file: asyncssh.SFTPClientFile, pending: Iterable[Future[T]]) -> None:
+    """Closes a file after its pending requests, and ignores errors."""
     for future in pending:
         with suppress(asyncssh.SFTPError, TransientError):
             session.wait(future)
     with suppress(asyncssh.SFTPError, TransientError):
-        closed = session.submit(file.close)
-        on_closing()
-        session.wait(closed)
+        session.call(file.close)
 
 
 def _ensure_local_user() -> None:

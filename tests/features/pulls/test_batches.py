@@ -95,6 +95,24 @@ def test_objects_beyond_the_quota_are_not_read(jobs, proxy, bucket):
     assert bucket.names() == NAMES[10:]
 
 
+def test_a_file_is_checked_before_the_previous_one_is_published(jobs):
+    outbox = Outbox()
+    outbox.put("first.csv", b"first")
+    outbox.put("second.csv", b"second")
+    find = outbox.find
+    stored_at_requests = []
+
+    def record(path):
+        if path.endswith("second.csv"):
+            stored_at_requests.append(job.stored())
+        return find(path)
+
+    outbox.find = record
+    with polled(jobs, "early", outbox) as job:
+        job.poll()
+    assert stored_at_requests[0] == []
+
+
 @pytest.mark.parametrize("after", ["keep", "delete"])
 def test_a_crash_loses_one_file_of_a_server_that_removes_downloads_later(jobs, after):
     outbox = Outbox()
