@@ -15,6 +15,7 @@ from asyncssh.packet import String, UInt32
 
 from raftmft.outbound.remote.base import Changed, LoginRefused, RemoteEntry, RemoteError, Truncated
 from raftmft.outbound.remote.clients import connect
+from raftmft.outbound.remote.sftp import SftpRemote
 from tests.support.partners.directories import on_sshd
 from tests.support.partners.scripted_sftp import MTIME, ScriptedSftp, status
 from tests.support.repository.servers import Sshd
@@ -114,11 +115,10 @@ def requests_of(server: ScriptedSftp) -> list[int]:
     return kinds
 
 
-def test_the_next_file_is_checked_with_the_current_one(server: ScriptedSftp, monkeypatch) -> None:
-    monkeypatch.setattr("raftmft.outbound.remote.sftp.MAX_EARLY_STAT_S", math.inf)
+def test_the_next_file_is_checked_with_the_current_one(server: ScriptedSftp) -> None:
     server.files[b"b"] = b"content"
     kinds = requests_of(server)
-    with closing(connect(server.endpoint)) as remote:
+    with closing(SftpRemote(server.endpoint, lambda *_: None, max_early_stat_s=math.inf)) as remote:
         remote.announce(b"b")
         assert b"".join(remote.read(b"a", A)) == b"content"
         assert kinds[-3:] == [sftp.FXP_CLOSE, sftp.FXP_LSTAT, sftp.FXP_LSTAT]
@@ -127,14 +127,13 @@ def test_the_next_file_is_checked_with_the_current_one(server: ScriptedSftp, mon
     assert kinds == [sftp.FXP_OPEN, sftp.FXP_READ, sftp.FXP_READ, sftp.FXP_CLOSE, sftp.FXP_LSTAT]
 
 
-def test_an_old_check_does_not_let_a_changed_file_be_opened(server: ScriptedSftp, monkeypatch) -> None:
+def test_an_old_check_does_not_let_a_changed_file_be_opened(server: ScriptedSftp) -> None:
     server.files[b"b"] = b"content"
     kinds = requests_of(server)
-    with closing(connect(server.endpoint)) as remote:
+    with closing(SftpRemote(server.endpoint, lambda *_: None, max_early_stat_s=0)) as remote:
         remote.announce(b"b")
         assert b"".join(remote.read(b"a", A)) == b"content"
         server.files[b"b"] = b"content and more"
-        monkeypatch.setattr("raftmft.outbound.remote.sftp.MAX_EARLY_STAT_S", 0)
         with pytest.raises(Changed):
             list(remote.read(b"b", A._replace(name=b"b")))
     assert kinds.count(sftp.FXP_OPEN) == 1

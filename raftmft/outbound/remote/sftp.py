@@ -64,7 +64,7 @@ class SftpRemote:
 
     was_decoded = False
 
-    def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
+    def __init__(self, endpoint: Endpoint, on_passed: OnPassed, max_early_stat_s: float = MAX_EARLY_STAT_S) -> None:
         self._endpoint = endpoint
         self._directory = checks.directory_of(endpoint)
         self._on_passed = on_passed
@@ -74,6 +74,7 @@ class SftpRemote:
         self._next_path = b""
         self._early_stats: dict[bytes, Future[RemoteEntry | None]] = {}
         self._early_stat_s = 0.0
+        self._max_early_stat_s = max_early_stat_s
         try:
             self._session = session.SftpClientSession(dialing.server_of(endpoint), self._log_in, endpoint.stall_limit_s)
         except (TransientError, asyncssh.SFTPError) as error:
@@ -133,7 +134,7 @@ class SftpRemote:
         early = self._early_stats.pop(path, None)
         path = self._path(path)
         with self._errors("check", path):
-            if early is not None and time.monotonic() - self._early_stat_s < MAX_EARLY_STAT_S:
+            if early is not None and time.monotonic() - self._early_stat_s < self._max_early_stat_s:
                 return self._session.wait(early)
             return self._session.call(partial(self._look_up, path))
 
