@@ -186,16 +186,9 @@ class BenchSession:
         await self._call(packets.CLOSE, handle)
 
     async def read(self, path: str) -> bytes:
-        """Downloads a whole file, one piece at a time."""
-        handle = _text(await self._call(packets.OPEN, _text(path), _TO_READ))
+        """Downloads a whole file into memory."""
         data = bytearray()
-        try:
-            while piece := await self._call(packets.READ, handle, struct.pack(">QI", len(data), PIECE)):
-                data += piece
-        except OperationRefused as refusal:
-            if refusal.code != status.EOF:
-                raise
-        await self._call(packets.CLOSE, handle)
+        await self.stream(path.encode(), data.extend)
         return bytes(data)
 
     async def stream(self, path: bytes, consume: Callable[[bytes], object]) -> int:
