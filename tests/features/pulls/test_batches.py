@@ -95,6 +95,22 @@ def test_objects_beyond_the_quota_are_not_read(jobs, proxy, bucket):
     assert bucket.names() == NAMES[10:]
 
 
+def test_a_connection_with_a_session_limit_gets_no_batches(jobs, proxy, bucket):
+    published_at_requests = []
+
+    def record(request):
+        if is_for_object(request):
+            published_at_requests.append(len(jobs.call("GET", "jobs/parallel/files?state=taken")["files"]))
+        return False
+
+    proxy.inject(STALL, method="GET", when=record)
+    jobs.add("parallel", bucket)
+    jobs.call("PATCH", "connections/parallel", {"parallel": 1})
+    jobs.start("parallel")
+    assert_all_taken_in_order(jobs, "parallel")
+    assert published_at_requests == list(range(len(NAMES)))
+
+
 def test_a_file_is_checked_before_the_previous_one_is_published(jobs):
     outbox = Outbox()
     outbox.put("first.csv", b"first")
